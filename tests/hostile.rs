@@ -5,7 +5,7 @@ use futures::StreamExt;
 use isthmus_backend::bundled::BundledStore;
 use isthmus_backend::compat::Store;
 use isthmus_journal::memory::MemoryJournal;
-use isthmus_peer::client::{Connection, PeerClient, Target};
+use isthmus_peer::client::{Connection, Dial, PeerClient, Target};
 use isthmus_peer::frame::bucket::BucketAsk;
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use isthmus_peer::frame::reconcile::Answer;
@@ -108,7 +108,7 @@ impl World {
 
     async fn connect(&self) -> Connection {
         let own = IdentityFiles::in_folder(&self.dir.path().join("secrets/fra"));
-        PeerClient::connect(&self.target, &Identity::load(own).await.unwrap(), &self.tasks).await.unwrap()
+        PeerClient.dial(&self.target, &Identity::load(own).await.unwrap(), &self.tasks).await.unwrap()
     }
 
     /// A version as an honest `fra` would send it, under a key of its own.

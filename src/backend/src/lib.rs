@@ -100,7 +100,7 @@ pub trait Store: ObjectOperations {
 /// Returns the error of a store that cannot stage replicas. It is temporary, because the link continues without staging once a
 /// poll has reported that.
 fn cannot_stage() -> Error {
-    Error::Unavailable("it cannot stage replicas, because it is external or runs an earlier release".into())
+    Error::Unavailable("it cannot stage replicas, because it is external".into())
 }
 
 /// Chunked transfer of large versions, so that an interrupted transfer can resume.

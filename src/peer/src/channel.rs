@@ -1,8 +1,8 @@
 //! The site channel: JSON requests and responses between two sites, by topic, on the connection that replicates.
 //!
-//! A call and its response are additional fields of two Hello frames on a stream of their own. An older release answers
-//! without those fields, as this one does for an unknown topic. Callers are authenticated, and each handler authorizes them.
-use super::client::{Connection, PeerInfo};
+//! A call and its response are additional fields of two Hello frames on a stream of their own. The response to an
+//! unknown topic lacks those fields. Callers are authenticated, and each handler authorizes them.
+use super::client::Connection;
 use super::ordered::{POLL_TOPIC, Poll, Progress};
 use async_trait::async_trait;
 use futures::FutureExt;
@@ -74,6 +74,8 @@ pub trait Peers: Send + Sync {
     async fn connected(&self, peer: &str);
     /// Lists what the peer's store could not do when the peer was last connected.
     fn store_lacks(&self, peer: &str) -> Vec<Capability>;
+    /// Whether the last attempt to connect to the peer has shown that its release is too old.
+    fn has_old_release(&self, peer: &str) -> bool;
 }
 
 type Handler = Arc<dyn Fn(Caller, &[u8]) -> BoxFuture<'static, Result<Vec<u8>, CallError>> + Send + Sync>;
@@ -149,9 +151,14 @@ impl SiteChannel {
         self.peers.store_lacks(peer).contains(&capability)
     }
 
+    /// Whether the last attempt to connect to the peer has shown that its release is too old.
+    pub fn has_old_release(&self, peer: &str) -> bool {
+        self.peers.has_old_release(peer)
+    }
+
     /// Whether the peer can publish changes in batches, or `None` if it is not connected.
     pub fn publishes(&self, peer: &str) -> Option<bool> {
-        self.peers.connection(peer).ok().map(|connection| PeerInfo::of(&connection).publishes())
+        self.peers.connection(peer).ok().map(|connection| connection.publishes())
     }
 
     /// Registers the handler of a topic, which must happen before the peer listener runs. A handler's future is dropped

@@ -19,10 +19,9 @@ use super::connection::{
 };
 use super::frame::read::ReadAnswer;
 use super::frame::reconcile::Answer;
-use super::frame::{self, Frame, Hello, Message, frame_bytes};
+use super::frame::{Frame, Hello, Message, frame_bytes};
 use super::pool::Pool;
 use abilities::Abilities;
-pub use abilities::Drilling;
 pub use dial::{Dial, DialError, PeerClient};
 use dial::{Greeting, Opener};
 use flow::{Flow, check_credit};
@@ -30,12 +29,13 @@ use isthmus_report::capability::Capability;
 use meter::Meter;
 use parking_lot::Mutex;
 use pooling::Pooling;
-pub use pooling::{Priority, with_limited_pool};
+pub use pooling::Priority;
 use pulse::Pulse;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use storage_core::release::OldRelease;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::Instant;
@@ -77,6 +77,9 @@ pub enum Error {
     /// The server is not the site named in the Peer resource. This needs manual action.
     #[error("the peer at {endpoint} failed authentication: {reason}")]
     WrongIdentity { endpoint: String, reason: String },
+    /// The peer must be upgraded before the sites can replicate.
+    #[error("refused the peer at {endpoint}: {release}")]
+    OldRelease { endpoint: String, release: OldRelease },
     /// The connection ended, and whether the version arrived is unknown. Sending it again is safe.
     #[error("lost the connection to the peer: {0}")]
     PeerGone(Ended),
@@ -86,21 +89,6 @@ pub enum Error {
     /// This process may no longer own the link. The peer discards the partial version.
     #[error("this process no longer owns the link")]
     NotOwned,
-    /// The peer's release does not support key range comparisons.
-    #[error("the peer does not support comparisons; upgrade it")]
-    NoReconcile,
-    /// The peer's release does not support bucket checks.
-    #[error("the peer does not support bucket checks; upgrade it")]
-    NoBuckets,
-    /// The peer's release does not support this kind of drill.
-    #[error("the peer does not support {0}; upgrade it")]
-    NoDrills(&'static str),
-    /// The peer's release does not support content comparisons.
-    #[error("the peer does not support content comparisons (compare: Content); upgrade it, or use compare: Checksum")]
-    NoContents,
-    /// The peer's release does not support a deciding site.
-    #[error("the peer does not support conditionalWrites; upgrade it")]
-    NoDecidingSite,
     /// The version's metadata alone exceeds the peer's receive window, so it can never be sent.
     #[error("the version's metadata ({bytes} bytes) exceeds the peer's receive window")]
     TooLarge { bytes: usize },
@@ -109,7 +97,10 @@ pub enum Error {
 impl Error {
     /// Whether the error concerns the connection rather than a particular version.
     pub fn is_peer_gone(&self) -> bool {
-        matches!(self, Error::PeerGone(_) | Error::Unreachable { .. } | Error::WrongIdentity { .. })
+        matches!(
+            self,
+            Error::PeerGone(_) | Error::Unreachable { .. } | Error::WrongIdentity { .. } | Error::OldRelease { .. }
+        )
     }
 }
 
@@ -119,16 +110,12 @@ pub struct Connection {
     opener: Option<Opener>,
 }
 
-// These are part of the released API. The boxed futures and closures of the pool prevent their automatic implementation.
-impl std::panic::UnwindSafe for Connection {}
-impl std::panic::RefUnwindSafe for Connection {}
-
 /// One session of the protocol, over the main connection or over a pool.
 struct Shared {
     outbox: Outbox,
     flow: Flow,
     abilities: Abilities,
-    release: Option<String>,
+    release: String,
     endpoint: String,
     has_nodes: bool,
     pieces: Arc<Semaphore>,
@@ -231,29 +218,18 @@ impl Connection {
 
     /// Whether the peer supports chunked transfer of large versions.
     pub fn takes_pieces(&self) -> bool {
-        self.shared.abilities.has(frame::PIECES)
+        self.shared.abilities.takes_pieces
     }
 
-    /// Whether the peer encrypts or rejects versions that must be encrypted. Older releases would store them as
-    /// plaintext.
-    pub fn encrypts(&self) -> bool {
-        self.shared.abilities.has(frame::ENCRYPTS)
-    }
-
-    /// Whether the peer accepts the removal of a delete marker even if this site may not permanently delete versions there.
-    pub fn undeletes(&self) -> bool {
-        self.shared.abilities.has(frame::UNDELETES)
-    }
-
-    /// Whether the peer supports a deciding site for conditional writes.
-    pub fn decides(&self) -> bool {
-        self.shared.abilities.has(frame::DECIDES)
+    /// Whether the peer stages the versions that have a slot.
+    pub fn publishes(&self) -> bool {
+        self.shared.abilities.publishes
     }
 
     /// Waits for a permit to send one chunk of a large version. The number of permits is small because each chunk is held in
     /// memory. Fails with [`Error::PeerGone`] if the connection ends.
-    pub async fn piece_turn(&self) -> Result<tokio::sync::SemaphorePermit<'_>, Error> {
-        self.shared.pieces.acquire().await.map_err(|_| self.shared.peer_gone_error())
+    pub async fn chunk_turn(&self) -> Result<OwnedSemaphorePermit, Error> {
+        self.shared.pieces.clone().acquire_owned().await.map_err(|_| self.shared.peer_gone_error())
     }
 
     /// Resolves when the connection has ended, with the reason; immediately if it already has.
@@ -263,65 +239,25 @@ impl Connection {
         seen.ok().and_then(|e| e.clone()).unwrap_or(Ended::Stopped)
     }
 
-    /// Lists the features of this release that the peer does not support.
-    pub fn lacks(&self) -> Vec<&'static str> {
-        self.shared.abilities.lacks()
-    }
-
     /// When the peer's certificate expires, Unix milliseconds.
     pub fn certificate_until(&self) -> u64 {
         self.shared.certificate_until
     }
-}
-
-/// What the peer has said about itself on a [`Connection`]. Unlike that released type, this one can grow.
-#[derive(Clone, Copy)]
-pub struct PeerInfo<'a> {
-    connection: &'a Connection,
-}
-
-impl<'a> PeerInfo<'a> {
-    pub fn of(connection: &'a Connection) -> Self {
-        PeerInfo { connection }
-    }
 
     /// Lists what the peer's store has declared that it cannot do.
-    pub fn store_lacks(self) -> Vec<Capability> {
-        self.connection.shared.abilities.store_lacks.clone()
+    pub fn store_lacks(&self) -> Vec<Capability> {
+        self.shared.abilities.store_lacks.clone()
     }
 
     /// Whether the peer announced the end of the connection, as it does every hour and when it stops, and then closed it.
-    pub fn ended_as_announced(self) -> bool {
-        self.connection.shared.leaving.load(Ordering::Acquire)
-            && matches!(*self.connection.shared.ended.borrow(), Some(Ended::Goodbye(_) | Ended::Closed))
+    pub fn ended_as_announced(&self) -> bool {
+        self.shared.leaving.load(Ordering::Acquire)
+            && matches!(*self.shared.ended.borrow(), Some(Ended::Goodbye(_) | Ended::Closed))
     }
 
-    /// Returns the peer's version and commit, if it has named them.
-    pub fn release(self) -> Option<String> {
-        self.connection.shared.release.clone()
-    }
-}
-
-/// Sends over a [`Connection`] by priority, and measures it. Unlike that released type, this one can grow.
-#[derive(Clone, Copy)]
-pub struct Transport<'a> {
-    connection: &'a Connection,
-}
-
-impl<'a> Transport<'a> {
-    pub fn of(connection: &'a Connection) -> Self {
-        Transport { connection }
-    }
-
-    /// Waits like [`Connection::piece_turn`], for a permit that can be kept with the chunk's data.
-    pub async fn owned_chunk_turn(self) -> Result<OwnedSemaphorePermit, Error> {
-        self.connection
-            .shared
-            .pieces
-            .clone()
-            .acquire_owned()
-            .await
-            .map_err(|_| self.connection.shared.peer_gone_error())
+    /// Returns the peer's version and commit.
+    pub fn release(&self) -> &str {
+        &self.shared.release
     }
 }
 

@@ -22,12 +22,9 @@ pub mod store;
 
 pub use ack::PIECES_MAX;
 pub(super) use compression::compress;
-pub(super) use goodbye::protocol_mismatch;
-pub use hello::{
-    BUCKETS, CONTENTS, DECIDES, DRILLS, ENCRYPTS, FEATURES_MAX, Hello, LINKS_MAX, LIVE_DRILLS, ONE_WAY_DRILLS, PIECES,
-    PROTECTS, PROTOCOL_VERSION, READS, RECONCILES, RETURNS, UNDELETES, Windows,
-};
-pub(super) use hello::{FEATURES, POOLS, PoolRole, STORE, release_among, release_feature};
+pub(super) use goodbye::{old_release, protocol_mismatch};
+pub(super) use hello::{FEATURES, PIECES, PoolRole, STORE, release_among, release_feature};
+pub use hello::{FEATURES_MAX, Hello, LINKS_MAX, PROTOCOL_VERSION, Windows};
 pub use put::{Put, PutBody};
 
 use super::Ack;

@@ -8,7 +8,6 @@
 
 pub mod channel;
 pub mod client;
-mod compat;
 pub mod connection;
 pub mod endpoints;
 pub mod frame;
@@ -115,6 +114,11 @@ pub enum Ack {
 pub trait Receiver: Send + Sync + 'static {
     /// Applies one version to this site's store, or says why not.
     async fn receive(&self, incoming: Incoming) -> Ack;
+    /// Whether the Peer with this name is known to run a release that is too old, so that its connections must be refused. A
+    /// sender does not name its release, so only this site's own connection to the peer shows it.
+    fn has_old_release(&self, _peer: &str) -> bool {
+        false
+    }
     /// Whether this receiver supports chunked transfer of large versions, as announced in Hello.
     fn takes_pieces(&self) -> bool {
         false

@@ -4,7 +4,7 @@ pub use storage_object::publication::{Poll, Progress, Refusal, STAGED_CHANGES_MA
 
 /// The topic of the site channel that takes a [`Poll`] and returns [`Progress`].
 pub const POLL_TOPIC: &str = "publication";
-/// Feature flag in Hello: the receiver knows slots. An earlier release would ignore them, and show the version at once.
+/// Feature flag in Hello: the receiver's store can stage versions, which an external one cannot.
 pub(crate) const PUBLISHES: &str = "publishes";
 /// The field of a Put frame that has the slot.
 const SLOT: u32 = 10;

@@ -102,7 +102,7 @@ storage_core::word_enum! {
         UnknownPeer = "unknown_peer",
         /// The site ID in Hello does not match the certificate.
         ForgedSite = "forged_site",
-        /// The client and this site have no protocol version in common.
+        /// The client and this site have no protocol version in common, or the client's release is too old.
         ProtocolVersion = "protocol_version",
         /// The handshake failed or timed out before a valid Hello.
         Handshake = "handshake",
@@ -343,6 +343,11 @@ impl Server {
             write_first_frame(&mut connection, Message::Goodbye(frame::protocol_mismatch())).await.map_err(failed)?;
             let message = format!("the client supports only versions {low} to {high}");
             return Err(refused(Refusal::ProtocolVersion, message));
+        }
+        if self.receiver.has_old_release(&known.peer) {
+            let refusal = frame::old_release(&known.site);
+            write_first_frame(&mut connection, Message::Goodbye(refusal.clone())).await.map_err(failed)?;
+            return Err(refused(Refusal::ProtocolVersion, refusal));
         }
         let expires_in = named.not_after_millis.saturating_sub(self.clock.now_millis());
         let lifetime = self.settings.lifetime.min(Duration::from_millis(expires_in));

@@ -35,7 +35,6 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
 use isthmus_backend::external::events;
-use isthmus_peer::client::PeerInfo;
 use isthmus_report::answer::VersionRow;
 use isthmus_report::software::SoftwareReport;
 use isthmus_routes::error::{AdminError, RouteGroup};
@@ -186,8 +185,7 @@ async fn teams(State(replicator): State<Arc<Replicator>>, Query(query): Query<St
 
 async fn software(State(replicator): State<Arc<Replicator>>) -> Json<SoftwareReport> {
     let peers = replicator.connections.all().into_iter();
-    let peers =
-        peers.map(|peer| (peer.doc.name.clone(), peer.connection().and_then(|open| PeerInfo::of(&open).release())));
+    let peers = peers.map(|peer| (peer.doc.name.clone(), peer.connection().map(|open| open.release().to_owned())));
     Json(SoftwareReport { release: storage_core::release::name().into(), peers: peers.collect() })
 }
 

@@ -54,6 +54,8 @@ pub enum PeerCause {
     SiteId,
     /// The two sites have no protocol version in common.
     Protocol,
+    /// The peer runs a release that this site no longer supports.
+    OldRelease,
     /// The S3 target rejects the credentials or denies access, or there are no credentials.
     AccessDenied,
     /// The S3 target's bucket is not versioned.

@@ -8,8 +8,6 @@ use storage_object::coordination::{RoleStatus, SynchronousStatus};
 pub const AVAILABLE: &str = "Available";
 /// Reason code for a synchronous rule that has acknowledged writes which its peers do not have.
 pub const ASYNCHRONOUS: &str = "ContinuingAsynchronously";
-/// Reason code for a peer whose release does not support an option.
-pub const PEER_TOO_OLD: &str = "PeerTooOld";
 
 /// The state of the options of one rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -67,11 +65,6 @@ impl OptionState {
         OptionState { works: None, reason: "StoreUnavailable".into(), message: why.into() }
     }
 
-    /// The state of an option that the local store's release ignores.
-    pub fn store_too_old() -> Self {
-        Self::new(false, "StoreTooOld", "the local store's release ignores this option; upgrade the store".into())
-    }
-
     /// The state of conditional writes while the link to the deciding site is suspended.
     pub fn suspended() -> Self {
         Self::new(false, "Suspended", "conditional writes get 503: the link to the deciding site is suspended".into())
@@ -85,18 +78,13 @@ impl OptionState {
         Self::new(false, "DecidingSiteUnreachable", message)
     }
 
-    /// Describes the deciding site of a prefix. `too_old` lists the sites whose release does not support it.
-    pub fn of_role(role: &RoleStatus, too_old: &BTreeSet<String>) -> Self {
+    /// Describes the deciding site of a prefix.
+    pub fn of_role(role: &RoleStatus) -> Self {
         let failing = |reason, why: String| Self::new(false, reason, format!("conditional writes get 503: {why}"));
         let site = role.term.as_ref().map(|term| &term.site);
         let disagreement = role.disagreeing.iter().next().map(|(other, named)| {
             format!("site {other} names {named} as decidingSite, and this site names {}", role.named)
         });
-        if !too_old.is_empty() {
-            let why =
-                format!("the release at {} does not support conditionalWrites; upgrade it", join_site_names(too_old));
-            return failing(PEER_TOO_OLD, why);
-        }
         if !role.without_option.is_empty() {
             let sites = join_site_names(&role.without_option);
             let why =
@@ -139,17 +127,12 @@ impl OptionState {
         }
     }
 
-    /// Describes a synchronous rule. `continues` is its behaviour after a timeout, and `too_old` lists the peers whose
-    /// release does not support it.
-    pub fn of_synchronous(status: &SynchronousStatus, continues: bool, too_old: &BTreeSet<String>) -> Self {
+    /// Describes a synchronous rule. `continues` is its behaviour after a timeout.
+    pub fn of_synchronous(status: &SynchronousStatus, continues: bool) -> Self {
         let effect = without_peers(continues);
         if status.is_degraded {
             let message = "writes were acknowledged before enough peers had them, and are lost if this site fails now";
             Self::new(false, ASYNCHRONOUS, message.into())
-        } else if !too_old.is_empty() {
-            let sites = join_site_names(too_old);
-            let message = format!("the release at {sites} does not support synchronous replication; upgrade it");
-            Self::new(status.has_enough_links, PEER_TOO_OLD, message)
         } else if status.has_enough_links && status.has_timed_out {
             let message = "a write got 503 within the last minute, because the peers did not confirm it in time; check the \
                            lag, and that the timeout covers the largest object";
@@ -207,7 +190,7 @@ mod tests {
     #[test]
     fn a_synchronous_rule_with_enough_links_is_available_only_if_nothing_is_in_doubt() {
         let check = |status: SynchronousStatus, works, reason: &str| {
-            let state = OptionState::of_synchronous(&status, true, &BTreeSet::new());
+            let state = OptionState::of_synchronous(&status, true);
             assert_eq!((state.works, state.reason.as_str()), (works, reason));
         };
         let up = || SynchronousStatus { has_enough_links: true, ..SynchronousStatus::default() };

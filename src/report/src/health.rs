@@ -325,7 +325,7 @@ mod tests {
             ConditionReport { reason: ConditionCause::PeerLostData.into(), message: "x".into(), holds: false };
         let scanned = |scan| SiteReport { scans: vec![scan], ..SiteReport::default() };
         let option = |rule| SiteReport { guarantees: vec![rule], ..SiteReport::default() };
-        let (unknown, broken) = (Some(OptionState::unknown("no answer")), Some(OptionState::store_too_old()));
+        let (unknown, broken) = (Some(OptionState::unknown("no answer")), Some(OptionState::suspended()));
         vec![
             ("NoDecidingSite", option(GuaranteeReport { conditional_writes: unknown, ..GuaranteeReport::default() })),
             ("NotSynchronous", option(GuaranteeReport { synchronous: broken, ..GuaranteeReport::default() })),

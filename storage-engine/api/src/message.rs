@@ -36,7 +36,7 @@ pub const PROTOCOL_VERSION: u32 = 1;
 /// The URL path prefix of all operations. The operation's name follows it.
 pub const PATH_PREFIX: &str = "/v1/";
 /// The words with which a store refuses an operation that it lacks. They are part of the protocol and must not change,
-/// because released replicators and stores have no other way to tell this from an invalid request.
+/// because a replicator has no other way to tell this from an invalid request.
 pub const UNKNOWN_OPERATION: &str = "is no operation of this store";
 /// The HTTP trailer that reports an error in the middle of a body. Its value is the encoded error in base64.
 pub const ERROR_TRAILER: &str = "isthmus-error";
@@ -83,7 +83,7 @@ pub enum ApiCall {
     VersionsOf {
         bucket: String,
         key: String,
-        /// Versions created before this time may be omitted. Older stores return them anyway.
+        /// Versions created before this time may be omitted.
         since: Option<Hlc>,
     },
     /// Lists a page of a bucket's versions.

@@ -8,7 +8,6 @@
 //!   is the last part of the URL path. Types after a semicolon turn several arguments into an array. `tagged(VARIANT)` names a
 //!   variant of the released [`ApiCall`], whose fields are named like the arguments.
 //! - `send` is the client's [`Delivery`].
-//! - `if_unknown` is the result if the store runs a release that lacks the operation. Without it, that refusal is the error.
 //! - `run` does the work, in the process of the store.
 //!
 //! Operations that stream object data do not fit, because a stream is no message, and each has its own rules for when it may be
@@ -18,7 +17,7 @@
 mod declare;
 mod tagged;
 
-pub use declare::{ApiClient, Delivery, Location, Reaches, decode, encode, is_unknown_operation};
+pub use declare::{ApiClient, Delivery, Location, Reaches, decode, encode};
 pub(crate) use tagged::Payload;
 pub use tagged::{has_messages, unexpected};
 
@@ -68,8 +67,7 @@ const CHANGES_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const POSITION_TIMEOUT: Duration = Duration::from_secs(4);
 
 operations! {
-    /// The operations of a store's object layer. Unless a method says otherwise, `None` means that the store is external, or
-    /// runs a release without the operation.
+    /// The operations of a store's object layer. Unless a method says otherwise, `None` means that the store is external.
     pub trait ObjectOperations for objects: Objects, served by object_server {
         /// Returns a bucket's settings, or [`Error::NoSuchBucket`].
         fn bucket(bucket: &str) -> BucketInfo {
@@ -91,7 +89,6 @@ operations! {
         fn activity(token: &str, wait: Duration) -> Option<Activity> {
             wire: json(activity::OPERATION; token: String, wait: u64),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: objects.activity(token, wait).await.map(Some),
         }
 
@@ -214,7 +211,6 @@ operations! {
         fn completeness(result: Option<(Completeness, Cursor)>) -> Option<(Completeness, Cursor)> {
             wire: tagged(Completeness),
             send: Within(HEALTH_TIMEOUT),
-            if_unknown: Ok(None),
             run: {
                 // Only a store that can run without its replicator tracks this, so the server answers the call itself.
                 _ = (objects, &result);
@@ -226,7 +222,6 @@ operations! {
         fn administer_pools(request: PoolRequest) -> PoolList {
             wire: tagged(Pools),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Err(Error::Invalid("the store's release does not support pools; upgrade it".into())),
             run: objects.administer_pools(request).await,
         }
 
@@ -234,7 +229,6 @@ operations! {
         fn workers() -> Option<Vec<WorkerStatus>> {
             wire: tagged(Workers),
             send: Within(BRIEF),
-            if_unknown: Ok(None),
             run: Ok(Some(objects.workers().list())),
         }
 
@@ -243,7 +237,6 @@ operations! {
         fn lost_versions(after: Option<&str>) -> Option<LostList> {
             wire: tagged(LostVersions),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: objects.lost_list(after).await.map(Some),
         }
 
@@ -252,7 +245,6 @@ operations! {
         fn migration(bucket: &str, request: MigrationRequest) -> Option<MigrationStatus> {
             wire: tagged(Migration),
             send: Once, // A repeated change would conflict with the first one.
-            if_unknown: Err(Error::Invalid("the store's release does not support migrations; upgrade it".into())),
             run: objects.migration(bucket, request).await,
         }
 
@@ -260,7 +252,6 @@ operations! {
         fn migrations() -> Vec<MigrationStatus> {
             wire: tagged(Migrations),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(Vec::new()),
             run: objects.migrations().await,
         }
 
@@ -268,7 +259,6 @@ operations! {
         fn locations() -> Option<Locations> {
             wire: json(locations::OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: Ok(Some(objects.locations())),
         }
 
@@ -276,7 +266,6 @@ operations! {
         fn passes() -> Vec<PassStatus> {
             wire: json(passes::OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(Vec::new()),
             run: Ok(objects.system().passes.list()),
         }
 
@@ -284,7 +273,6 @@ operations! {
         fn serving(verdict: Option<Verdict>) -> Option<Serving> {
             wire: json(serving::OPERATION),
             send: Repeated(HEALTH_TIMEOUT),
-            if_unknown: Ok(None),
             run: Ok(Some(serving::exchange(objects, verdict).await)),
         }
 
@@ -292,7 +280,6 @@ operations! {
         fn forwarding(request: ForwardingRequest) -> Option<ForwardingAnswer> {
             wire: json(FORWARDING_OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: objects.forwarding(request).await.map(Some),
         }
 
@@ -300,7 +287,6 @@ operations! {
         fn holds(request: holds::Request) -> Option<Holds> {
             wire: json(holds::OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: objects.holds(request).await.map(Some),
         }
 
@@ -308,7 +294,6 @@ operations! {
         fn recovery_window(request: recovery_window::Request) -> Option<recovery_window::Response> {
             wire: json(recovery_window::OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: storage_object::execute_recovery_window(objects, request).await.map(Some),
         }
 
@@ -316,7 +301,6 @@ operations! {
         fn failover(request: site_roles::Request) -> Option<site_roles::Groups> {
             wire: json(site_roles::OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: Box::pin(objects.failover_roles().execute(request)).await.map(Some),
         }
 
@@ -324,7 +308,6 @@ operations! {
         fn amend_roles(amendment: site_roles::Amendment) -> Option<site_roles::Locals> {
             wire: json(site_roles::AMEND_OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: objects.failover_roles().amend(amendment).await.map(Some),
         }
 
@@ -332,7 +315,6 @@ operations! {
         fn copy_replica(copy: ReplicaCopy) -> Applied {
             wire: json(copies::REPLICA_OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(Applied::NeedsBody),
             run: objects.copies().copy_replica(copy).await,
         }
 
@@ -340,21 +322,18 @@ operations! {
         fn poll_publication(poll: publication::Poll) -> Option<publication::Polled> {
             wire: json(publication::POLL_OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: objects.publisher().poll(poll).await.map(Some),
         }
     }
 }
 
 operations! {
-    /// The operations on a store's buckets and S3 endpoint. `None` means that the store is external, or runs a release without
-    /// them.
+    /// The operations on a store's buckets and S3 endpoint. `None` means that the store is external.
     pub trait Provisioning for provisioner: Provisioner, served by bucket_server {
-        /// Executes a provisioning request. Returns `None` if the store runs an older release that does not support it.
+        /// Executes a provisioning request.
         fn provision(request: ProvisionRequest) -> Option<ProvisionAnswer> {
             wire: tagged(Provision),
             send: Once, // A repeated request would find the bucket that the first one created.
-            if_unknown: Ok(None),
             run: provisioner.answer(request).await.map(Some),
         }
 
@@ -362,7 +341,6 @@ operations! {
         fn endpoint_settings() -> Option<EndpointSettings> {
             wire: json(endpoint::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: storage_s3::provision::endpoint::endpoint_settings(provisioner).await.map(Some),
         }
 
@@ -370,7 +348,6 @@ operations! {
         fn team_buckets(request: team_buckets::Request) -> Option<team_buckets::Response> {
             wire: json(team_buckets::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: answer_teams(provisioner, request).await.map(Some),
         }
 
@@ -378,7 +355,6 @@ operations! {
         fn share_buckets(request: shared_buckets::Request) -> Option<shared_buckets::Response> {
             wire: json(shared_buckets::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: answer_sharing(provisioner, request).await.map(Some),
         }
 
@@ -386,14 +362,13 @@ operations! {
         fn serve_upload(request: remote_upload::Request) -> Option<remote_upload::Reply> {
             wire: json(remote_upload::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: Ok(Some(storage_s3::remote_upload::serve_upload(provisioner, request).await)),
         }
     }
 }
 
 operations! {
-    /// The operations on a store's accounts. `None` means that the store runs a release without them.
+    /// The operations on a store's accounts. `None` means that the store is external.
     pub trait Administration for accounts: Accounts, served by account_server {
         /// Executes an account request. The change is effective on return. After [`Error::Unavailable`] it may still take
         /// effect.
@@ -407,7 +382,6 @@ operations! {
         fn share(request: sharing::Request) -> Option<sharing::Response> {
             wire: json(sharing::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: share_accounts(accounts, request).await.map(Some),
         }
     }

@@ -5,6 +5,7 @@
 //! the configured identities are allowed. `node.rs` runs it; `object` and `storage_object::admin::drill` do the work.
 mod answer;
 mod audit;
+mod commands;
 mod json;
 
 use super::framing::{self, MessageReader};
@@ -15,6 +16,7 @@ use super::operations::{Payload, account_server, bucket_server, object_server};
 use super::remote::RemoteReads;
 use super::{DrillReply, PieceRequest, ShownCertificate, StoreHealth};
 use answer::{HttpAnswer, RequestOutcome, respond};
+use commands::ReplicatorRelease;
 use futures::{StreamExt, stream};
 use hyper::Method;
 use hyper::body::Incoming;
@@ -28,13 +30,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use storage_core::clock::Clock;
 use storage_core::identity::{self, Identity, ServerCertificate};
-use storage_core::listen::{
-    Accepted, Acceptor, Activity, DRAIN_MAX, HANDSHAKE_MAX, OpenFileLimit, ReadError, SlotLimits, Stream, read_limited,
-};
+use storage_core::listen::{Accepted, Acceptor, Activity, DRAIN_MAX, HANDSHAKE_MAX, OpenFileLimit, SlotLimits, Stream};
 use storage_core::metrics::Metrics;
 use storage_core::worker::{Worker, Workers};
 use storage_object::{Body, Error, ObjectServices, Objects, coordination};
-use storage_s3::admin::relay::{REPLY_BYTES_MAX, Relay, Reply};
+use storage_s3::admin::relay::Relay;
 use storage_s3::provision::Provisioner;
 use storage_services::account::Accounts;
 use tokio::net::TcpListener;
@@ -203,8 +203,19 @@ impl ApiServer {
         Ok((line, named))
     }
 
-    async fn dispatch(self: Arc<Self>, request: hyper::Request<Incoming>, leaving: CancellationToken) -> HttpAnswer {
+    async fn dispatch(
+        self: Arc<Self>,
+        request: hyper::Request<Incoming>,
+        release: &ReplicatorRelease,
+        leaving: CancellationToken,
+    ) -> HttpAnswer {
+        if let Err(refusal) = release.check() {
+            return respond(Err(refusal));
+        }
+
         match request.uri().path().strip_prefix(PATH_PREFIX) {
+            // These are not counted, because they use no drive, and the S3 listener counts the admin request itself.
+            Some("NextCommand" | "CommandReply") => respond(commands::answer(&self, request, release, &leaving).await),
             Some(name) if let Some(name) = json::find(name) => {
                 respond(Box::pin(json::answer(&self, name, request.into_body(), &leaving)).await)
             }
@@ -225,10 +236,6 @@ impl ApiServer {
             Ok((call, reader)) => (call.operation(), self.ask(call, reader, leaving).await),
             Err(error) => ("Unknown", Err(error)),
         };
-        // These use no drive, and the S3 listener counts the admin request itself.
-        if matches!(operation, "NextCommand" | "CommandReply") {
-            return respond(outcome);
-        }
         if matches!(outcome, Err(Error::Unavailable(_))) && !leaving.is_cancelled() {
             match operation {
                 "Apply" | "ApplyEncrypted" | "Register" | "Commit" | "CommitProgress" | "Deregister"
@@ -307,14 +314,6 @@ impl ApiServer {
                     false => coordinating.await,
                 }?;
                 return Ok((ApiAnswer::Coordinated(Box::new(reply)), data.map_or(Payload::Nothing, Payload::Bytes)));
-            }
-            ApiCall::NextCommand { replicator } => {
-                let command = leaving.run_until_cancelled(self.relay.next(&replicator)).await;
-                ApiAnswer::Command(command.ok_or_else(|| Error::Unavailable("the connection is closing".into()))?)
-            }
-            ApiCall::CommandReply { id, status } => {
-                self.relay.reply(&id, Reply { status, body: read_reply(body.rest()).await?.into() });
-                ApiAnswer::Done
             }
             ApiCall::Lend { number, found } => {
                 self.remote_reads.answer(number, found, body.rest()).await;
@@ -401,10 +400,12 @@ pub async fn serve_connection(
     let leaving = stop.child_token();
     let service = {
         let leaving = leaving.clone();
+        let release = Arc::new(ReplicatorRelease::default());
         service_fn(move |request| {
+            let release = release.clone();
             let server = server.clone();
             let leaving = leaving.clone();
-            async move { Ok::<_, Infallible>(server.dispatch(request, leaving).await) }
+            async move { Ok::<_, Infallible>(server.dispatch(request, &release, leaving).await) }
         })
     };
     let connection = builder().serve_connection(TokioIo::new(line), service);
@@ -424,14 +425,6 @@ pub async fn serve_connection(
         Ok(()) => tracing::info!(from, "A replicator disconnected."),
         Err(error) => tracing::info!(from, err = %error, "Connection to a replicator failed."),
     }
-}
-
-/// Reads the response body of an admin command.
-async fn read_reply(body: Body) -> Result<Vec<u8>, Error> {
-    read_limited(body, REPLY_BYTES_MAX).await.map_err(|error| match error {
-        ReadError::TooLarge => Error::Invalid(format!("the reply to a command is larger than {REPLY_BYTES_MAX} bytes")),
-        ReadError::Failed(error) => Error::Body(error),
-    })
 }
 
 fn builder() -> http2::Builder<TokioExecutor> {

@@ -1,7 +1,7 @@
 //! [`Hosts`]: this node's drives in each of its erasure sets, and its connections to the drives of any set.
 use crate::NodeSet;
 use crate::drives::{DriveHost, DriveNetwork, Placement, ShardDrives};
-use crate::net::{ORDERS_PROTOCOL, Purpose, Sign, Socket};
+use crate::net::{Purpose, Sign, Socket};
 use crate::shared::{OwnSet, Shared};
 use async_trait::async_trait;
 use futures::future::join_all;
@@ -126,10 +126,6 @@ impl DriveNetwork for SetNetwork {
 
     fn name(&self, node: usize) -> String {
         self.shared.name(self.set.first_node + node)
-    }
-
-    fn takes_orders(&self, node: usize) -> bool {
-        self.shared.speaks(self.set.first_node + node, ORDERS_PROTOCOL)
     }
 
     fn note_speed(&self, node: usize, is_slow: bool) {

@@ -22,6 +22,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use storage_core::listen::Stream;
+use storage_core::release;
 use storage_object::pools::{PoolId, SetId};
 use storage_s3::ArchivedFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -30,10 +31,7 @@ use tokio::time::timeout;
 
 /// The versions of the node protocol that this release speaks. A release that changes the protocol must still speak the
 /// newest version of the release before it.
-pub const PROTOCOLS: Protocols = Protocols { oldest: 1, newest: ORDERS_PROTOCOL };
-/// The version since which a node keeps connections for the primary's orders, transfers bodies from 1 MiB, and keeps to
-/// bandwidth limits in them. It also verifies and rebuilds the shards of its own drives.
-pub const ORDERS_PROTOCOL: u32 = 2;
+pub const PROTOCOLS: Protocols = Protocols { oldest: 2, newest: 2 };
 /// How long it may take to connect. A short limit finds a node soon after a partition has ended.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// How long the handshake and the hello may take.
@@ -106,9 +104,10 @@ pub enum Purpose {
     Api,
     /// The bytes of an audit file for the audit bucket.
     Audit(ArchivedFile),
-    /// The primary's order to transfer the body of the forwarded request with this ticket, in version 1.
+    /// The primary's order to transfer the body of the forwarded request with this ticket. A primary on 0.4.0 still sends it
+    /// if the request arrives before the forwarding node's first heartbeat.
     Transfer(u64),
-    /// Any number of [`orders`], one after another. It needs [`ORDERS_PROTOCOL`].
+    /// Any number of [`orders`], one after another.
     Orders,
 }
 
@@ -137,6 +136,9 @@ pub struct Hello {
 impl Hello {
     /// Returns why this side cannot work with the node that sent `other`.
     pub fn mismatch(&self, other: &Hello) -> Option<String> {
+        if let Err(old) = release::check(&other.release) {
+            return Some(old.to_string());
+        }
         if self.protocols.oldest > other.protocols.newest || other.protocols.oldest > self.protocols.newest {
             let (its, own) = (&other.release, &self.release);
             return Some(format!("its release {its} is too far from release {own}; upgrade one release at a time"));
@@ -221,4 +223,22 @@ pub async fn receive_bytes(socket: &mut dyn Stream) -> io::Result<Vec<u8>> {
     let mut message = vec![0; length as usize];
     socket.read_exact(&mut message).await?;
     Ok(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_on_0_3_0_is_refused_and_refuses_this_one() {
+        let own = Hello { protocols: PROTOCOLS, release: release::name().into(), agreement: None, purpose: None };
+        let hello = |json: &str| serde_json::from_str::<Hello>(json).unwrap();
+        let old = hello(r#"{"protocols":{"oldest":1,"newest":1},"release":"0.3.0+a5ebdd65"}"#);
+        let supported = hello(r#"{"protocols":{"oldest":1,"newest":2},"release":"0.4.0+f4218507"}"#);
+
+        let refusal = own.mismatch(&old).unwrap();
+        assert!(refusal.contains("release 0.3.0") && refusal.ends_with("upgrade it to 0.4.0 first"), "{refusal}");
+        assert!(old.mismatch(&own).unwrap().ends_with("upgrade one release at a time"));
+        assert_eq!((own.mismatch(&supported), supported.mismatch(&own)), (None, None));
+    }
 }

@@ -110,12 +110,6 @@ impl Shared {
         self.nodes.borrow().clone()
     }
 
-    /// Returns whether this node and `node` both speak a version of the node protocol. A node that is down speaks none.
-    pub fn speaks(&self, node: usize, version: u32) -> bool {
-        let its_newest = self.nodes.borrow().state(node).map(|state| state.protocol.max(1));
-        its_newest.is_some_and(|its_newest| its_newest.min(self.protocols.newest) >= version)
-    }
-
     /// Changes what this node tells the others. `change` must not use `self`.
     pub fn update(&self, change: impl FnOnce(&mut NodeState)) {
         self.nodes.send_if_modified(|nodes| {
@@ -169,7 +163,7 @@ impl Shared {
         }
     }
 
-    /// Begins an exchange with a node that speaks [`net::ORDERS_PROTOCOL`], if possible on a connection that is open already.
+    /// Begins an exchange with a node, if possible on a connection that is open already.
     /// The caller returns the connection to `idle_connections` once the exchange is complete.
     pub async fn begin_exchange(&self, node: usize, subject: &Subject) -> io::Result<Socket> {
         let begin = async {

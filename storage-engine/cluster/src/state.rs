@@ -142,7 +142,7 @@ pub struct ReplicatorState {
 #[serde(default)]
 pub struct NodeState {
     pub release: String,
-    /// The newest version of the node protocol that the node speaks. A release that only speaks version 1 leaves it 0.
+    /// The newest version of the node protocol that the node speaks. A node on 0.4.0 sends orders only if this is at least 2.
     pub protocol: u32,
     pub started_millis: u64,
     pub role: NodeRole,

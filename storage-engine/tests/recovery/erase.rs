@@ -1,5 +1,6 @@
 //! Erasure, judged by searching the files of all drives.
 use super::*;
+use storage_object::cluster::{ClusterReport, ClusterView, NodeReport};
 use storage_object::publication::{Slot, Stage, Ticket};
 use storage_object::{ObjectServices, PartRef, Protection, piece_layout_of};
 
@@ -212,6 +213,32 @@ fn the_descriptions_of_packed_tombstones_and_of_many_versions_are_erased_for_goo
         let tombstones = rig.objects.stretch(VERSIONED, "", None, 99).await.unwrap().versions;
         assert_eq!(tombstones.iter().filter(|it| it.purged().is_some() && !it.has_description()).count(), 7);
         assert!(run(&rig, both).await.matched.is_empty());
+    });
+}
+
+/// Two nodes in the middle of a rolling upgrade.
+struct Upgrading;
+
+impl ClusterView for Upgrading {
+    fn report(&self) -> ClusterReport {
+        let node = |release: &str| NodeReport { release: Some(release.into()), ..NodeReport::default() };
+        ClusterReport { nodes: vec![node("0.4.0+f4218507"), node("0.5.0+0a1b2c3d")], ..ClusterReport::default() }
+    }
+
+    fn nodes_without_key(&self, _name: &str, _fingerprint: &str) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+#[test]
+fn an_erasure_finishes_while_the_nodes_run_different_releases() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        rig.objects.set_cluster(Arc::new(Upgrading));
+        rig.put(VERSIONED, "k", INLINE).await;
+
+        assert_eq!(erase(&rig, VERSIONED, "k", false).await, (1, 0, Vec::new()));
+        assert!(!rig.has_bytes(INLINE));
     });
 }
 

@@ -7,7 +7,7 @@ use isthmus_backend::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBat
 use isthmus_link::project::Projection;
 use isthmus_link::reconcile::Difference;
 use isthmus_link::{Reason, Why};
-use isthmus_peer::client::{PeerClient, Target};
+use isthmus_peer::client::{Dial, PeerClient, Target};
 use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::server::{Counters, KnownPeer, Server, Settings};
 use isthmus_peer::{Ack, Incoming, Receiver};
@@ -207,7 +207,7 @@ pub async fn rig(here: Arc<dyn Store>, there: Arc<dyn Store>) -> Rig {
         peer_site: "fra".into(),
     };
     let own = Identity::load(identity("ams")).await.unwrap();
-    let connection = PeerClient::connect(&target, &own, &tasks).await.unwrap();
+    let connection = PeerClient.dial(&target, &own, &tasks).await.unwrap();
     let (tell, line) = watch::channel(Some(FarEnd::Site(Arc::new(connection))));
     let sides = Sides {
         store: here,

@@ -42,8 +42,7 @@ use std::time::Duration;
 use storage_api::framing::{MessageReader, framed};
 use storage_api::message::{AUDIT_HEADER, ApiAnswer, ApiCall, ApiReply, ApiRequest, PATH_PREFIX, error_from_bytes};
 use storage_api::operations::{
-    ApiClient, BRIEF, CONNECT_TIMEOUT, Delivery, Location, Reaches, decode, encode, has_messages, is_unknown_operation,
-    unexpected,
+    ApiClient, BRIEF, CONNECT_TIMEOUT, Delivery, Location, Reaches, decode, encode, has_messages, unexpected,
 };
 use storage_core::identity::Identity;
 use storage_model::version::{Version, VersionId};
@@ -320,10 +319,7 @@ impl Store for NetworkStore {
     }
 
     async fn stage_replica(&self, stage: publication::Stage, body: Option<Body>) -> Result<Applied, Error> {
-        match self.ask_json_once(publication::STAGE_OPERATION, (stage, body.is_some()), body).await {
-            Err(error) if is_unknown_operation(publication::STAGE_OPERATION, &error) => Err(crate::cannot_stage()),
-            staged => staged,
-        }
+        self.ask_json_once(publication::STAGE_OPERATION, (stage, body.is_some()), body).await
     }
 
     fn audit(&self, entry: AuditEntry) {

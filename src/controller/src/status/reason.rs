@@ -1,6 +1,5 @@
 //! Derives the reason code of a Kubernetes condition from the cause of an error and the values in a report.
 use isthmus_report::PeerReport;
-use isthmus_report::capability::Capability;
 use isthmus_report::cause::PeerCause;
 use isthmus_report::health::CLOCK_OFF_MAX_MS;
 
@@ -40,7 +39,7 @@ pub fn of_incompatibility(peer: &PeerReport, cause: PeerCause) -> Option<(&'stat
         let reason = match cause {
             PeerCause::Unversioned => "VersioningUnsupported",
             PeerCause::ClockSkewed => "ClockSkewTooLarge",
-            PeerCause::Protocol => "ProtocolTooOld",
+            PeerCause::Protocol | PeerCause::OldRelease => "ProtocolTooOld",
             _ => return None,
         };
         return Some((reason, why.clone()));
@@ -53,11 +52,7 @@ pub fn of_incompatibility(peer: &PeerReport, cause: PeerCause) -> Option<(&'stat
         );
         return Some(("ClockSkewTooLarge", why));
     }
-    let lacks = peer.lacks.join(", ");
-    // No upgrade adds what an external store lacks, and the resources that need it report that themselves.
-    let is_external = Capability::ALL.iter().any(|capability| capability.is_missing_at(peer));
-    (!lacks.is_empty() && !is_external)
-        .then(|| ("FeatureMissing", format!("the peer's isthmus version does not support: {lacks}; upgrade the peer")))
+    None
 }
 
 #[cfg(test)]
@@ -100,12 +95,13 @@ mod tests {
             assert_eq!((of_down(cause), of_connection(cause, true)), (Some(code), None));
         }
         assert_eq!(of_down(PeerCause::Protocol), Some("ProtocolTooOld"));
+        assert_eq!(of_down(PeerCause::OldRelease), Some("ProtocolTooOld"));
         let of_up = |peer: PeerReport| of_incompatibility(&peer, PeerCause::default());
         assert_eq!(of_up(up.clone()), None);
         assert_eq!(of_up(PeerReport { clock_offset_ms: Some(-60_000), ..up.clone() }), None);
         let (reason, why) = of_up(PeerReport { clock_offset_ms: Some(-61_000), ..up.clone() }).unwrap();
         assert!(reason == "ClockSkewTooLarge" && why.contains("61s behind"), "{why}");
-        let (reason, why) = of_up(PeerReport { lacks: vec!["comparisons".into()], ..up }).unwrap();
-        assert!(reason == "FeatureMissing" && why.contains("comparisons"), "{why}");
+        // The resources that need what an external store lacks report that themselves.
+        assert_eq!(of_up(PeerReport { lacks: vec!["fencing".into()], ..up }), None);
     }
 }

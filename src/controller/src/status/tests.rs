@@ -124,13 +124,13 @@ fn an_option_that_does_not_work_has_its_own_condition_and_makes_the_rule_unready
         "a",
         serde_json::json!({"siteRef": {"name": "fra"}, "bucket": "logs", "destinations": [{"peer": "ams"}]}),
     )]);
-    let too_old = OptionState::of_role(&Default::default(), &["ams".into()].into());
-    let rule = GuaranteeReport { rule: "a".into(), conditional_writes: Some(too_old), ..Default::default() };
+    let unreachable = OptionState::unreachable("ams");
+    let rule = GuaranteeReport { rule: "a".into(), conditional_writes: Some(unreachable), ..Default::default() };
     let report = SiteReport { links: vec![link("a")], guarantees: vec![rule], ..SiteReport::default() };
     let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
     let status = view(&rules, &problems, &report).rule(&objects[&("ReplicationRule", "a".to_string())]);
     let conditions = conditions_of(&serde_json::to_value(status).unwrap());
-    assert_eq!([&conditions["ConditionalWrites"], &conditions["Ready"]], ["False PeerTooOld"; 2]);
+    assert_eq!([&conditions["ConditionalWrites"], &conditions["Ready"]], ["False DecidingSiteUnreachable"; 2]);
     assert!(!conditions.contains_key("Synchronous"));
 }
 
@@ -181,8 +181,6 @@ fn a_peer_says_which_of_its_files_its_line_or_its_build_is_to_be_mended() {
     let skewed = PeerReport { is_up: true, clock_offset_ms: Some(90_000), ..PeerReport::default() };
     let skewed = peer_conditions(skewed);
     assert_eq!([&skewed["Connected"], &skewed["Ready"]], ["True Connected", "False ClockSkewTooLarge"]);
-    let young = PeerReport { is_up: true, lacks: vec!["comparisons".into()], ..PeerReport::default() };
-    assert_eq!(peer_conditions(young)["Compatible"], "False FeatureMissing");
     assert_eq!(peer_conditions(PeerReport { is_up: true, ..PeerReport::default() })["Ready"], "True Ready");
 }
 

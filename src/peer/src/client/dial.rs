@@ -13,6 +13,7 @@ use rustls::pki_types::ServerName;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::identity::{self, Identity};
+use storage_core::release::{self, OldRelease};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
@@ -27,7 +28,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 pub(super) type Opener = Box<dyn Fn() -> BoxFuture<'static, std::io::Result<Box<dyn Stream>>> + Send + Sync>;
 
 /// A failed attempt to connect to a peer, with its cause.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
 pub struct DialError {
     pub cause: PeerCause,
     pub error: Error,
@@ -68,20 +70,10 @@ impl DialError {
 #[async_trait]
 pub trait Dial: Send + Sync + 'static {
     /// Connects to a peer over this implementation's transport, authenticates both ends and exchanges Hello frames.
-    async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error>;
-
-    /// Connects like [`Dial::dial`], and names the cause of a failure. The default knows only the kind of error.
-    async fn dial_with_cause(
-        &self,
-        target: &Target,
-        identity: &Identity,
-        tasks: &TaskTracker,
-    ) -> Result<Connection, DialError> {
-        self.dial(target, identity, tasks).await.map_err(|error| match error {
-            Error::WrongIdentity { .. } => DialError { cause: PeerCause::Identity, error },
-            _ => DialError { cause: PeerCause::Unreachable, error },
-        })
-    }
+    ///
+    /// The attempt takes at most [`HANDSHAKE_MAX`], and dropping it leaves nothing behind. The tasks of the connection run on
+    /// `tasks` until it is closed or dropped.
+    async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, DialError>;
 }
 
 /// The default [`Dial`] implementation, which connects to peers over TCP.
@@ -89,16 +81,7 @@ pub struct PeerClient;
 
 #[async_trait]
 impl Dial for PeerClient {
-    async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error> {
-        PeerClient::connect(target, identity, tasks).await
-    }
-
-    async fn dial_with_cause(
-        &self,
-        target: &Target,
-        identity: &Identity,
-        tasks: &TaskTracker,
-    ) -> Result<Connection, DialError> {
+    async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, DialError> {
         let meter = Arc::new(Meter::default());
         let (endpoint, traffic) = (target.endpoint.clone(), meter.traffic.clone());
         let greeted = greet(Socket::connect(&endpoint, traffic.clone()), target, identity, None).await?;
@@ -110,27 +93,17 @@ impl Dial for PeerClient {
 }
 
 impl PeerClient {
-    /// Connects, authenticates both ends and exchanges Hello, within 10 s.
-    ///
-    /// The tasks of the connection run on `tasks` until it is closed or dropped.
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`], [`Error::WrongIdentity`]. Dropping the future leaves nothing behind.
-    pub async fn connect(target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error> {
-        PeerClient.dial_with_cause(target, identity, tasks).await.map_err(|failed| failed.error)
-    }
-
     /// Connects to a peer over the stream that `opening` returns, authenticates both ends and exchanges Hello frames.
     ///
     /// # Errors
-    /// [`Error::Unreachable`]: the connection failed. [`Error::WrongIdentity`]: the server is not the expected site.
+    /// The connection failed, the server is not the expected site, or its release is too old.
     pub async fn connect_over<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         opening: impl Future<Output = std::io::Result<S>>,
         target: &Target,
         identity: &Identity,
         tasks: &TaskTracker,
-    ) -> Result<Connection, Error> {
-        let greeted = greet(opening, target, identity, None).await.map_err(|failed| failed.error)?;
+    ) -> Result<Connection, DialError> {
+        let greeted = greet(opening, target, identity, None).await?;
         Ok(greeted.start(Arc::default(), tasks))
     }
 }
@@ -145,7 +118,7 @@ pub(super) struct Greeted<S> {
 pub(super) struct Greeting {
     pub windows: Windows,
     pub abilities: Abilities,
-    pub release: Option<String>,
+    pub release: String,
     pub pool: Option<PoolRole>,
     pub endpoint: String,
     /// Whether the peer announces further endpoints.
@@ -215,14 +188,21 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
             features,
             ..
         }) => (connection::check(windows).map_err(|err| unreachable(err.to_string()))?, features),
-        // A server answers Hello with Goodbye only if they have no protocol version in common.
+        // A server answers Hello with Goodbye only if one of the two releases is too old for the other.
         Message::Goodbye(reason) => return Err(incompatible(&format!("the peer closed the connection: {reason}"))),
         _ => return Err(incompatible("the peer uses an incompatible protocol version")),
     };
+
+    let release = release_among(&features).ok_or(OldRelease::UNNAMED);
+    let release = release.and_then(|name| release::check(&name).map(|()| name)).map_err(|release| DialError {
+        cause: PeerCause::OldRelease,
+        error: Error::OldRelease { endpoint: target.endpoint.clone(), release },
+    })?;
+
     let greeting = Greeting {
         windows,
         abilities: Abilities::of(&features),
-        release: release_among(&features),
+        release,
         pool: PoolRole::among(&features),
         endpoint: target.endpoint.clone(),
         has_nodes: !crate::endpoints::from_features(&features).is_empty(),

@@ -1,5 +1,5 @@
 //! Measures the traffic to one peer, and finds what limits it by sampling what its transfers are waiting for.
-use super::{Shared, Transport};
+use super::{Connection, Shared};
 use crate::socket::Traffic;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -166,35 +166,30 @@ impl Shared {
     }
 }
 
-impl<'a> Transport<'a> {
-    pub fn stats(self) -> TransportStats {
+impl Connection {
+    /// Returns the recent measurements of the connection and its pool.
+    pub fn stats(&self) -> TransportStats {
         use Bottleneck::{Network, PeerStore, RoundTrip, Source};
-        let connections = 1 + self.connection.shared.pool_snapshot().map_or(0, |pool| pool.members);
-        let samples = self.connection.shared.meter.samples.lock();
+        let connections = 1 + self.shared.pool_snapshot().map_or(0, |pool| pool.members);
+        let samples = self.shared.meter.samples.lock();
         let count = |wanted| samples.iter().filter(|sample| sample.bottleneck == wanted).count();
         let most_frequent = [RoundTrip, Source, PeerStore, Network].into_iter().max_by_key(|it| count(Some(*it)));
         let earlier = samples.front().map(|oldest| (oldest.totals, oldest.at.elapsed()));
-        let base_round_trip = self.connection.shared.pulse.round_trip().base;
+        let base_round_trip = self.shared.pulse.round_trip().base;
         let earlier = earlier.filter(|(_, age)| *age >= IDLE_SAMPLE_EVERY);
         let bottleneck = most_frequent.filter(|_| count(None) * 2 < samples.len());
-        TransportStats {
-            connections,
-            base_round_trip,
-            totals: self.connection.shared.meter.totals(),
-            earlier,
-            bottleneck,
-        }
+        TransportStats { connections, base_round_trip, totals: self.shared.meter.totals(), earlier, bottleneck }
     }
 
     /// Announces a measurement of the link. The result resolves when the next one is announced.
-    pub fn begin_measurement(self) -> Notified<'a> {
-        self.connection.shared.meter.measurement_began.notify_waiters();
-        self.connection.shared.meter.measurement_began.notified()
+    pub fn begin_measurement(&self) -> Notified<'_> {
+        self.shared.meter.measurement_began.notify_waiters();
+        self.shared.meter.measurement_began.notified()
     }
 
     /// Counts a transfer as waiting for the local store until the result is dropped.
-    pub fn reading(self) -> Waiting<'a> {
-        self.connection.shared.meter.enter(Stage::Read)
+    pub fn reading(&self) -> Waiting<'_> {
+        self.shared.meter.enter(Stage::Read)
     }
 }
 

@@ -1,12 +1,12 @@
 //! Chooses between the main connection to a peer and a second session over a connection pool, which it opens on demand.
 //!
 //! On a long or slow link, the main connection carries only heartbeats, requests and a small amount of urgent data, so none of
-//! them waits behind bulk data. A nearby peer, or one of an older release, gets everything over the main connection.
+//! them waits behind bulk data. A nearby peer gets everything over the main connection.
 use super::dial::{Greeted, Opener, Stream, greet};
 use super::members::keep_members;
-use super::{Connection, DialError, Shared, Target, Transport};
+use super::{Connection, DialError, Shared, Target};
 use crate::connection::{Ended, HANDSHAKE_MAX};
-use crate::frame::{self, PoolRole};
+use crate::frame::PoolRole;
 use crate::pool::budget::{Budget, MEMBERS_MAX};
 use crate::pool::sizing::RoundTrip;
 use crate::pool::{Pool, Snapshot};
@@ -96,10 +96,35 @@ impl Connection {
         self
     }
 
-    /// Lets the connection open a pool of further connections when it needs one, if the peer and the transport support that.
+    /// Lets the connection open a pool of further connections when it needs one, if the transport supports that. `limit` is the
+    /// most connections, including this one.
     #[must_use]
-    pub fn with_pool(self, target: Target, identity: Arc<Identity>, tasks: TaskTracker) -> Self {
-        with_limited_pool(self, None, target, identity, tasks)
+    pub fn with_pool(
+        mut self,
+        limit: Option<usize>,
+        target: Target,
+        identity: Arc<Identity>,
+        tasks: TaskTracker,
+    ) -> Self {
+        let members_max = limit.map_or(MEMBERS_MAX, |limit| limit.saturating_sub(1).max(1));
+        if let Some(opener) = self.opener.take() {
+            let _ = self.shared.pooling.set(Pooling {
+                dialer: Arc::new(Dialer { opener, target, identity, tasks, members_max, members_peak: 0.into() }),
+                main_bytes: Arc::new(Semaphore::new(MAIN_BYTES_MAX)),
+                state: Mutex::new(State::Closed { failed_at: None }),
+            });
+        }
+        self
+    }
+
+    /// Returns the most connections that were open at once, including this one.
+    pub fn peak_connections(&self) -> usize {
+        1 + self.shared.pooling.get().map_or(0, |pooling| pooling.dialer.members_peak.load(Ordering::Relaxed))
+    }
+
+    /// Whether bulk data goes over a pool, and therefore needs more in flight.
+    pub fn is_distant(&self) -> bool {
+        self.shared.is_distant()
     }
 }
 
@@ -206,42 +231,5 @@ impl Shared {
 
     fn is_usable(&self) -> bool {
         !self.stop.is_cancelled() && !self.leaving.load(Ordering::Acquire)
-    }
-}
-
-/// Works like [`Connection::with_pool`], with at most `limit` connections, including the given one.
-#[must_use]
-pub fn with_limited_pool(
-    mut connection: Connection,
-    limit: Option<usize>,
-    target: Target,
-    identity: Arc<Identity>,
-    tasks: TaskTracker,
-) -> Connection {
-    let members_max = limit.map_or(MEMBERS_MAX, |limit| limit.saturating_sub(1).max(1));
-    if let Some(opener) = connection.opener.take().filter(|_| connection.shared.abilities.has(frame::POOLS)) {
-        let _ = connection.shared.pooling.set(Pooling {
-            dialer: Arc::new(Dialer { opener, target, identity, tasks, members_max, members_peak: 0.into() }),
-            main_bytes: Arc::new(Semaphore::new(MAIN_BYTES_MAX)),
-            state: Mutex::new(State::Closed { failed_at: None }),
-        });
-    }
-    connection
-}
-
-impl Transport<'_> {
-    /// Returns the most connections that were open at once, including this one.
-    pub fn peak_connections(self) -> usize {
-        1 + self
-            .connection
-            .shared
-            .pooling
-            .get()
-            .map_or(0, |pooling| pooling.dialer.members_peak.load(Ordering::Relaxed))
-    }
-
-    /// Whether bulk data goes over a pool, and therefore needs more in flight.
-    pub fn is_distant(self) -> bool {
-        self.connection.shared.is_distant()
     }
 }

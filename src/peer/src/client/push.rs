@@ -1,10 +1,10 @@
 //! Sends one version over a peer connection, subject to credit-based flow control. A small body is sent inline in the
 //! Put frame, and a larger one in Data frames.
 use super::meter::Stage;
-use super::{Connection, Error, PeerInfo, Priority, Shared, Transport, Waiter};
+use super::{Connection, Error, Priority, Shared, Waiter};
 use crate::connection::{self, INLINE_BYTES_MAX, Outbox};
 use crate::frame::{
-    self, FRAME_BYTES_MAX, Frame, Message, Put, PutBody, as_streamed, compress, credit_cost, on_stream, padding,
+    FRAME_BYTES_MAX, Frame, Message, Put, PutBody, as_streamed, compress, credit_cost, on_stream, padding,
     with_room_for,
 };
 use crate::ordered::{self, Slot};
@@ -39,18 +39,36 @@ impl Connection {
     /// # Errors
     /// [`Error::PeerGone`], [`Error::Body`], [`Error::TooLarge`], [`Error::NotOwned`].
     pub async fn push(&self, outgoing: Outgoing) -> Result<Ack, Error> {
-        Transport::of(self).push_with(outgoing, Priority::Urgent).await
+        self.push_in(outgoing, None, Priority::Urgent).await
+    }
+
+    /// Sends one version like [`Connection::push`], with a priority. With a slot, the acknowledgement only means that it is staged.
+    pub async fn push_in(&self, outgoing: Outgoing, slot: Option<Slot>, priority: Priority) -> Result<Ack, Error> {
+        if slot.is_some() && !self.publishes() {
+            return Ok(crate::cannot_stage());
+        }
+        self.send_put(outgoing, None, slot, priority).await
     }
 
     /// Sends a conditional write for the peer to decide. The answer is [`Ack::Decided`], unless the peer refuses the write.
     ///
     /// # Errors
-    /// As [`Connection::push`], and [`Error::NoDecidingSite`]: the peer's release is too old.
+    /// As [`Connection::push`].
     pub async fn propose(&self, outgoing: Outgoing, terms: Terms) -> Result<Ack, Error> {
-        if !self.decides() {
-            return Err(Error::NoDecidingSite);
-        }
         self.send_put(outgoing, Some(terms), None, Priority::Urgent).await
+    }
+
+    /// Queues `bytes` that the peer discards, on the path of bulk data, to measure the link.
+    ///
+    /// # Errors
+    /// [`Error::PeerGone`], [`Error::TooLarge`].
+    pub async fn send_padding(&self, bytes: usize) -> Result<(), Error> {
+        let frame = padding(bytes).map_err(|_| Error::TooLarge { bytes })?;
+        let session = self.shared.path(Priority::Bulk, u64::MAX).await.session;
+        let transfer = Transfer { may_send: Arc::new(|| true), priority: Priority::Bulk, may_compress: false };
+        let (frame, room) = session.prepare(frame, &transfer).await?;
+        session.outbox.data(frame, room);
+        Ok(())
     }
 
     async fn send_put(
@@ -278,44 +296,4 @@ async fn append_whole(mut frame: BytesMut, mut body: Body, size: usize) -> Resul
         frame.extend_from_slice(&chunk);
     }
     if frame.len() == end { Ok(frame.freeze()) } else { Err(wrong()) }
-}
-
-impl PeerInfo<'_> {
-    /// Whether the peer stages the versions that have a slot.
-    pub fn publishes(self) -> bool {
-        self.connection.shared.abilities.has(ordered::PUBLISHES)
-    }
-
-    /// Whether the peer accepts connection pools, and with them [`Transport::send_padding`].
-    pub fn supports_pools(self) -> bool {
-        self.connection.shared.abilities.has(frame::POOLS)
-    }
-}
-
-impl Transport<'_> {
-    /// Sends one version like [`Connection::push`], with a priority.
-    pub async fn push_with(self, outgoing: Outgoing, priority: Priority) -> Result<Ack, Error> {
-        self.connection.send_put(outgoing, None, None, priority).await
-    }
-
-    /// Sends one version like [`Transport::push_with`]. With a slot, the acknowledgement only means that it is staged.
-    pub async fn push_in(self, outgoing: Outgoing, slot: Option<Slot>, priority: Priority) -> Result<Ack, Error> {
-        if slot.is_some() && !PeerInfo::of(self.connection).publishes() {
-            return Ok(crate::cannot_stage());
-        }
-        self.connection.send_put(outgoing, None, slot, priority).await
-    }
-
-    /// Queues `bytes` that the peer discards, on the path of bulk data, to measure the link.
-    ///
-    /// # Errors
-    /// [`Error::PeerGone`], [`Error::TooLarge`].
-    pub async fn send_padding(self, bytes: usize) -> Result<(), Error> {
-        let frame = padding(bytes).map_err(|_| Error::TooLarge { bytes })?;
-        let session = self.connection.shared.path(Priority::Bulk, u64::MAX).await.session;
-        let transfer = Transfer { may_send: Arc::new(|| true), priority: Priority::Bulk, may_compress: false };
-        let (frame, room) = session.prepare(frame, &transfer).await?;
-        session.outbox.data(frame, room);
-        Ok(())
-    }
 }

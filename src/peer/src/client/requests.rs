@@ -2,14 +2,14 @@
 //! proxied reads. Each request uses its own stream.
 use super::dial::hello;
 use super::flow::Lane;
-use super::{Connection, Drilling, Error, PeerInfo, Priority, Transport, Waiter};
+use super::{Connection, Error, Priority, Waiter};
 use crate::frame::bucket::BucketAsk;
 use crate::frame::content::ContentAsk;
-use crate::frame::drill::{Act, DrillAsk};
+use crate::frame::drill::DrillAsk;
 use crate::frame::read::{ReadAnswer, ReadRequest};
-use crate::frame::reconcile::{Answer, Question, wants_scan};
+use crate::frame::reconcile::{Answer, Question};
 use crate::frame::roles::RoleNews;
-use crate::frame::{self, FRAME_BYTES_MAX, Frame, Hello, Message, on_stream};
+use crate::frame::{FRAME_BYTES_MAX, Frame, Hello, Message, on_stream};
 use std::sync::atomic::Ordering;
 use storage_model::wire::Fields;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -51,71 +51,47 @@ impl Connection {
     /// Sends a comparison request for key ranges. Returns the response and the combined size of both frames in bytes.
     ///
     /// # Errors
-    /// [`Error::PeerGone`]; [`Error::NoReconcile`]: the peer's release is too old.
+    /// [`Error::PeerGone`].
     pub async fn ask(&self, question: Question) -> Result<(Answer, u64), Error> {
-        if !self.shared.abilities.has(frame::RECONCILES) {
-            return Err(Error::NoReconcile);
-        }
         self.exchange(Message::Question(Box::new(question))).await
     }
 
     /// Requests the settings of a bucket at the peer, and optionally sends bucket configuration.
     ///
     /// # Errors
-    /// [`Error::PeerGone`]; [`Error::NoBuckets`]: the peer's release is too old.
+    /// [`Error::PeerGone`].
     pub async fn ask_bucket(&self, ask: BucketAsk) -> Result<Answer, Error> {
-        if !self.shared.abilities.has(frame::BUCKETS) {
-            return Err(Error::NoBuckets);
-        }
         Ok(self.exchange(Message::Bucket(Box::new(ask))).await?.0)
     }
 
     /// Requests hashes of object data from the peer, one per byte range.
     ///
     /// # Errors
-    /// [`Error::PeerGone`]; [`Error::NoContents`]: the peer's release is too old.
+    /// [`Error::PeerGone`].
     pub async fn ask_contents(&self, ask: ContentAsk) -> Result<(Answer, u64), Error> {
-        if !self.shared.abilities.has(frame::CONTENTS) {
-            return Err(Error::NoContents);
-        }
         self.exchange(Message::Contents(Box::new(ask))).await
     }
 
     /// Asks the peer to perform one step of a drill.
     ///
     /// # Errors
-    /// [`Error::PeerGone`]; [`Error::NoDrills`]: the peer's release is too old.
+    /// [`Error::PeerGone`].
     pub async fn ask_drill(&self, ask: DrillAsk) -> Result<Answer, Error> {
-        let Drilling { any, one_way, live } = self.drills();
-        match &ask.act {
-            _ if !any => return Err(Error::NoDrills("drills")),
-            Act::Fault { cut, .. } if cut.is_one_way() && !one_way => return Err(Error::NoDrills(Drilling::ONE_WAY)),
-            Act::Stage { .. } if !live => return Err(Error::NoDrills(Drilling::LIVE)),
-            _ => {}
-        }
         Ok(self.exchange(Message::Drill(Box::new(ask))).await?.0)
     }
 
     /// Sends this site's views on deciding sites, and requests the peer's.
     ///
     /// # Errors
-    /// [`Error::PeerGone`]; [`Error::NoDecidingSite`]: the peer's release is too old.
+    /// [`Error::PeerGone`].
     pub async fn exchange_roles(&self, news: Vec<RoleNews>) -> Result<Answer, Error> {
-        if !self.decides() {
-            return Err(Error::NoDecidingSite);
-        }
         Ok(self.exchange(Message::Roles(news)).await?.0)
-    }
-
-    /// The optional kinds of drill that the peer supports.
-    pub fn drills(&self) -> Drilling {
-        self.shared.abilities.drills()
     }
 
     /// Sends one question and waits for its answer; also returns the size of both frames in bytes.
     async fn exchange(&self, message: Message) -> Result<(Answer, u64), Error> {
         let lane = match &message {
-            Message::Question(question) if wants_scan(question) => Lane::Scan,
+            Message::Question(question) if question.wants_scan() => Lane::Scan,
             Message::Drill(_) | Message::Roles(_) => Lane::Site,
             _ => Lane::Link,
         };
@@ -131,17 +107,8 @@ impl Connection {
         Ok((answer, question_bytes + answer_bytes))
     }
 
-    /// Whether the peer can return the versions that this site wrote, including deleted ones ([`ReadRequest::returns`]).
-    pub fn returns_versions(&self) -> bool {
-        self.shared.abilities.has(frame::RETURNS)
-    }
-
-    /// Reads a byte range of a version from the peer. A peer whose release does not support this yields
-    /// [`ReadAnswer::Refused`]. Fails with [`Error::PeerGone`] if the connection ends.
+    /// Reads a byte range of a version from the peer. Fails with [`Error::PeerGone`] if the connection ends.
     pub async fn read(&self, read: ReadRequest) -> Result<ReadAnswer, Error> {
-        if !self.shared.abilities.has(frame::READS) {
-            return Ok(ReadAnswer::Refused("the peer does not support proxied reads; upgrade it".into()));
-        }
         let priority = if read.returns { Priority::Bulk } else { Priority::Urgent };
         let path = self.shared.path(priority, read.bytes.into()).await;
         let session = &path.session;
@@ -156,32 +123,28 @@ impl Connection {
         session.meter.reads.fetch_add(1, Ordering::Relaxed);
         Ok(answer)
     }
-}
 
-impl<'a> PeerInfo<'a> {
     /// Returns the `host:port` that this connection goes to.
-    pub fn endpoint(self) -> &'a str {
-        &self.connection.shared.endpoint
+    pub fn endpoint(&self) -> &str {
+        &self.shared.endpoint
     }
 
     /// Returns the current endpoints of the peer's nodes, or nothing if it has only one.
-    pub async fn node_endpoints(self) -> Result<Vec<String>, Error> {
-        if !self.connection.shared.has_nodes {
+    pub async fn node_endpoints(&self) -> Result<Vec<String>, Error> {
+        if !self.shared.has_nodes {
             return Ok(Vec::new());
         }
-        Ok(crate::endpoints::from_features(&self.connection.exchange_hello(Vec::new()).await?.features))
+        Ok(crate::endpoints::from_features(&self.exchange_hello(Vec::new()).await?.features))
     }
-}
 
-impl Transport<'_> {
     /// Returns how many reads the peer has answered.
-    pub fn answered_reads(self) -> u64 {
-        self.connection.shared.meter.reads.load(Ordering::Relaxed)
+    pub fn answered_reads(&self) -> u64 {
+        self.shared.meter.reads.load(Ordering::Relaxed)
     }
 
     /// Reserves memory for up to `wanted` more ranges that a reader requests ahead. Only a distant peer needs that.
-    pub fn extra_reads(self, wanted: usize) -> Option<OwnedSemaphorePermit> {
-        let extra = self.is_distant().then(|| self.connection.shared.extra_reads.clone())?;
+    pub fn extra_reads(&self, wanted: usize) -> Option<OwnedSemaphorePermit> {
+        let extra = self.is_distant().then(|| self.shared.extra_reads.clone())?;
         let count = wanted.min(extra.available_permits()) as u32;
         extra.try_acquire_many_owned(count).ok()
     }

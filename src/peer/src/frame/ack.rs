@@ -59,7 +59,7 @@ pub(super) fn to_fields(ack: &Ack) -> Fields {
     f
 }
 
-/// Field 6 is the reason code and field 8 the cause code. Older releases omit and ignore them.
+/// Field 6 is the reason code and field 8 the cause code.
 fn put_why(f: &mut Fields, why: &Why) {
     f.put(2, &why.message);
     if why.reason != Reason::Other {

@@ -10,54 +10,29 @@ pub const LINKS_MAX: usize = 4096;
 pub const FEATURES_MAX: usize = 64;
 /// The protocol version this release speaks.
 pub const PROTOCOL_VERSION: u32 = 1;
-/// Feature flag in Hello: the receiver supports key range comparisons (Digest and Items frames).
-pub const RECONCILES: &str = "reconcile";
-/// Feature flag in Hello: the receiver supports bucket checks (Bucket frames).
-pub const BUCKETS: &str = "buckets";
-/// Feature flag in Hello: the receiver supports chunked transfer of large versions.
-pub const PIECES: &str = "pieces";
-/// Feature flag in Hello: the receiver serves proxied reads (Read frames).
-pub const READS: &str = "read";
-/// Feature flag in Hello: the receiver can send versions, including deleted ones, back to the site that wrote them, for a resync.
-pub const RETURNS: &str = "return";
-/// Feature flag in Hello: the receiver supports content comparisons (Contents frames).
-pub const CONTENTS: &str = "contents";
-/// Feature flag in Hello: the receiver encrypts or rejects versions that must be encrypted.
-pub const ENCRYPTS: &str = "encrypts";
-/// Feature flag in Hello: a sender that may write delete markers at the receiver may also remove them.
-pub const UNDELETES: &str = "undeletes";
-/// Feature flag in Hello: the receiver keeps both of two conflicting null versions, and applies its bucket defaults to
-/// replicas.
-pub const PROTECTS: &str = "protects";
-/// Feature flag in Hello: the receiver takes part in drills, if its Peer resource allows them.
-pub const DRILLS: &str = "drills";
-/// Feature flag in Hello: the receiver supports drills with a one-way partition.
-pub const ONE_WAY_DRILLS: &str = "one-way-drills";
-/// Feature flag in Hello: the receiver supports live drills.
-pub const LIVE_DRILLS: &str = "live-drills";
-/// Feature flag in Hello: the receiver supports a deciding site (Roles frames, and Put frames with conditions).
-pub const DECIDES: &str = "decides";
-/// Feature flag in Hello: the receiver accepts connection pools, and compressed frames and padding in their sessions.
-pub(crate) const POOLS: &str = "pools";
-/// The features that every receiver of this release announces.
+/// Feature flag in Hello: the receiver's store supports chunked transfer of large versions.
+pub(crate) const PIECES: &str = "pieces";
+/// The features that every receiver announces. This release takes them for granted, but a sender on 0.4.0 uses none that is
+/// missing from the list.
 pub(crate) const FEATURES: &[&str] = &[
-    RECONCILES,
-    BUCKETS,
-    READS,
-    RETURNS,
-    DRILLS,
-    ONE_WAY_DRILLS,
-    LIVE_DRILLS,
-    CONTENTS,
-    ENCRYPTS,
-    UNDELETES,
-    PROTECTS,
-    DECIDES,
-    POOLS,
+    "reconcile",
+    "buckets",
+    "read",
+    "return",
+    "drills",
+    "one-way-drills",
+    "live-drills",
+    "contents",
+    "encrypts",
+    "undeletes",
+    "protects",
+    "decides",
+    "pools",
 ];
 /// The prefix of the entry among the features that makes a connection part of a pool.
 const POOL: &str = "pool=";
-/// The prefix of the entry among the features that names the receiver's release. It is only shown to operators.
+/// The prefix of the entry among the features that names the receiver's release. Nothing else in the
+/// handshake tells 0.3.0 from 0.4.0.
 const RELEASE: &str = "release=";
 /// The prefix of the entry among the features that declares the capabilities of the receiver's store.
 pub(crate) const STORE: &str = "store=";

@@ -74,7 +74,7 @@ impl ReadRequest {
     }
 
     /// Marks `bucket` as the name at the requesting site. The peer then reads from the buckets that its rules replicate to
-    /// that one. An older peer ignores the mark, and reads from its bucket of the same name.
+    /// that one.
     pub fn naming_destination(mut self) -> Self {
         self.unknown.put(NAMES_DESTINATION, &true);
         self

@@ -62,8 +62,7 @@ mod flag {
     pub const DELETE_MARKERS: u8 = 2;
     pub const VERSION_DELETES: u8 = 4;
     pub const OBJECT_LOCK: u8 = 8;
-    /// The flag in a comparison request that excludes object tags. It is an opt-out because earlier releases always compare
-    /// tags.
+    /// The flag in a comparison request that excludes object tags.
     pub const WITHOUT_TAGS: u8 = 16;
 }
 
@@ -82,19 +81,20 @@ mod answer {
 /// The number of the field that asks for a scan.
 const WANTS_SCAN: u32 = 12;
 
-/// Asks a site on an external store to scan the bucket before it answers. Other sites and older releases ignore this.
-pub fn after_scan(mut question: Question) -> Question {
-    question.unknown.put(WANTS_SCAN, &true);
-    question
-}
-
-/// Whether the sender asks for a scan, and for nothing else.
-pub fn wants_scan(question: &Question) -> bool {
-    question.ask == RangeQuestion::Digests(Vec::new())
-        && matches!(question.unknown.clone().take(WANTS_SCAN), Ok(Some(true)))
-}
-
 impl Question {
+    /// Asks a site on an external store to scan the bucket before it answers. Other sites ignore this.
+    #[must_use]
+    pub fn after_scan(mut self) -> Self {
+        self.unknown.put(WANTS_SCAN, &true);
+        self
+    }
+
+    /// Whether the sender asks for a scan, and for nothing else.
+    pub fn wants_scan(&self) -> bool {
+        self.ask == RangeQuestion::Digests(Vec::new())
+            && matches!(self.unknown.clone().take(WANTS_SCAN), Ok(Some(true)))
+    }
+
     pub(super) fn to_fields(&self) -> Fields {
         let mut f = self.unknown.clone();
         let p = &self.projection;

@@ -21,7 +21,7 @@ pub struct StoreMark {
     pub end: Cursor,
 }
 
-/// The high-water marks sent with a bucket request or response. Older releases send none.
+/// The high-water marks sent with a bucket request or response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreNews {
     /// The current change feed high-water mark of the sender's store.

@@ -11,8 +11,8 @@ use crate::connection::{
     POOLED_OUTBOX_BYTES, POOLED_READS_MAX, Window,
 };
 use crate::frame::read::{ReadAnswer, ReadRequest};
-use crate::frame::reconcile::{Answer, wants_scan};
-use crate::frame::{Frame, Hello, Message, PADDING, Put, PutBody, Windows, compress};
+use crate::frame::reconcile::Answer;
+use crate::frame::{Frame, Hello, Message, PADDING, Put, PutBody, Windows, compress, old_release};
 use crate::ordered::{Slot, take_slot};
 use crate::pool::Pool;
 use crate::{Ack, Incoming};
@@ -199,31 +199,37 @@ impl Session {
         let mut leaving = None;
         loop {
             let reason = tokio::select! {
-                frame = reader.next() => {
-                    match frame.and_then(|(frame, cost)| self.on_frame(frame, cost, leaving.is_some())) {
-                        Ok(()) => None,
-                        Err(ended) => return ended,
-                    }
-                }
-                _ = ping.tick() => {
-                    pings += 1;
-                    self.outbox.control(&Frame::connection(Message::Ping(pings)));
-                    if (self.server.resolver)(&self.uri).as_ref() != Some(&self.known) {
-                        return Ended::Goodbye("the Peer resource for this connection was removed or changed".into());
-                    }
-                    if !self.is_trusted(&mut checked) {
-                        return Ended::Goodbye("the certificate of this connection is no longer trusted".into());
-                    }
-                    None
-                }
-                () = self.over.cancelled() => return Ended::Closed,
-                () = stop.cancelled(), if leaving.is_none() => Some("the site is shutting down"),
-                () = tokio::time::sleep_until(leave_at) => match leaving {
-                    None => Some("the connection reached its maximum age"),
-                    Some(reason) => return Ended::Goodbye(format!("{reason}; in-flight transfers were aborted")),
-                },
-                () = self.fewer.notified(), if leaving.is_some() => None,
-            };
+                            frame = reader.next() => {
+                                match frame.and_then(|(frame, cost)| self.on_frame(frame, cost, leaving.is_some())) {
+                                    Ok(()) => None,
+                                    Err(ended) => return ended,
+                                }
+                            }
+                            _ = ping.tick() => {
+                                pings += 1;
+                                self.outbox.control(&Frame::connection(Message::Ping(pings)));
+                                if (self.server.resolver)(&self.uri).as_ref() != Some(&self.known) {
+                                    return Ended::Goodbye("the Peer resource for this connection was removed or changed".into());
+                                }
+                                // The peer may have connected before this site's own connection showed its release.
+                                if self.server.receiver.has_old_release(&self.known.peer) {
+            let refusal = old_release(&self.known.site);
+                                    self.outbox.control(&Frame::connection(Message::Goodbye(refusal.clone())));
+                                    return Ended::Goodbye(refusal);
+                                }
+                                if !self.is_trusted(&mut checked) {
+                                    return Ended::Goodbye("the certificate of this connection is no longer trusted".into());
+                                }
+                                None
+                            }
+                            () = self.over.cancelled() => return Ended::Closed,
+                            () = stop.cancelled(), if leaving.is_none() => Some("the site is shutting down"),
+                            () = tokio::time::sleep_until(leave_at) => match leaving {
+                                None => Some("the connection reached its maximum age"),
+                                Some(reason) => return Ended::Goodbye(format!("{reason}; in-flight transfers were aborted")),
+                            },
+                            () = self.fewer.notified(), if leaving.is_some() => None,
+                        };
             if let Some(reason) = reason {
                 self.outbox.control(&Frame::connection(Message::Goodbye(reason.into())));
                 leaving = Some(reason);
@@ -260,7 +266,7 @@ impl Session {
             Message::Goodbye(_) => Err(Ended::Closed),
             Message::Question(question) => {
                 // A scan of an external store can take hours, and must not hold up the other requests.
-                let takes_turn = !wants_scan(&question);
+                let takes_turn = !question.wants_scan();
                 self.clone().on_question(stream, takes_turn, move |session| async move {
                     session.server.receiver.answer(&session.known.site, &session.known.peer, *question).await
                 })

@@ -37,7 +37,7 @@ fn encrypted(size: usize) -> Outgoing {
 /// Sends a bulk object, and returns how many connections would have to run at their full rate to be as fast.
 async fn speedup(connection: &Connection, size: usize) -> f64 {
     let since = Instant::now();
-    let ack = timeout(SECOND * 600, connection.push_with(encrypted(size), Priority::Bulk)).await;
+    let ack = timeout(SECOND * 600, connection.push_in(encrypted(size), None, Priority::Bulk)).await;
     assert_eq!(ack.unwrap().unwrap(), Ack::Applied);
     size as f64 / since.elapsed().as_secs_f64() / CONNECTION_BYTES_PER_SECOND
 }
@@ -70,12 +70,8 @@ async fn a_pool_keeps_to_its_limit_and_leaves_ports_free_behind_a_nat() {
             std::future::ready(stream.ok_or_else(|| std::io::Error::other("no port is free")))
         };
         let connection = PeerClient::connect_over(open(), &rig.target(), &identity, &rig.client_tasks).await.unwrap();
-        let connection = connection.with_more_streams(open).with_limited_pool(
-            limit,
-            rig.target(),
-            identity,
-            rig.client_tasks.clone(),
-        );
+        let connection =
+            connection.with_more_streams(open).with_pool(limit, rig.target(), identity, rig.client_tasks.clone());
         let mut most = 0;
         let mut sending = std::pin::pin!(speedup(&connection, 12 * MIB));
         while timeout(SECOND / 20, &mut sending).await.is_err() {
@@ -145,7 +141,7 @@ async fn a_peer_is_down_only_when_all_connections_are_silent() {
         tokio::join!(speedup(&connection, 50_000), sleep(SECOND));
     }
     network.set(Health::Stalled, |_| true);
-    let pushed = timeout(SECOND * 5, connection.push_with(encrypted(10_000), Priority::Bulk)).await.unwrap();
+    let pushed = timeout(SECOND * 5, connection.push_in(encrypted(10_000), None, Priority::Bulk)).await.unwrap();
     assert!(matches!(pushed, Err(Error::PeerGone(Ended::Silent))), "{pushed:?}");
     assert_eq!(connection.closed().await, Ended::Silent);
 }
@@ -157,7 +153,8 @@ async fn the_main_connection_carries_everything_if_no_other_can_be_opened() {
     let opening = async { Ok(network.open()) };
     let connection = PeerClient::connect_over(opening, &rig.target(), &identity, &rig.client_tasks).await.unwrap();
     let dropped = std::future::pending::<std::io::Result<tokio::io::DuplexStream>>;
-    let connection = connection.with_more_streams(dropped).with_pool(rig.target(), identity, rig.client_tasks.clone());
+    let connection =
+        connection.with_more_streams(dropped).with_pool(None, rig.target(), identity, rig.client_tasks.clone());
     speedup(&connection, MIB).await;
     for _ in 0..4 {
         assert!(speedup(&connection, MIB).await > 0.8);
@@ -233,7 +230,7 @@ async fn no_connection_of_a_certificate_that_is_no_longer_trusted_outlasts_the_l
     assert!(network.open_connections() > 3);
     std::fs::write(rig.certificates.path().join("ams/ca.crt"), certificate::authority("other").unwrap().pem()).unwrap();
     assert!(rig.identity.reload().await.unwrap());
-    let unfinished = connection.push_with(super::rig::stalled("key", 4 * MIB, 0), Priority::Bulk);
+    let unfinished = connection.push_in(super::rig::stalled("key", 4 * MIB, 0), None, Priority::Bulk);
     let pushed = timeout(settings.lifetime + settings.drain, unfinished).await.unwrap();
     match pushed {
         Ok(crate::Ack::Retry { why, .. }) => assert!(why.message.contains("the connection closed"), "{why:?}"),

@@ -52,7 +52,7 @@ impl Network {
         let network = self.clone();
         let open = move || std::future::ready(Ok(network.open()));
         let connection = PeerClient::connect_over(open(), &rig.target(), &identity, &rig.client_tasks).await.unwrap();
-        connection.with_more_streams(open).with_pool(rig.target(), identity, rig.client_tasks.clone())
+        connection.with_more_streams(open).with_pool(None, rig.target(), identity, rig.client_tasks.clone())
     }
 
     /// Changes the connections whose number, counted from 0, is selected.

@@ -1,14 +1,16 @@
 //! Tests which clients and frames each side rejects, and that rejections are counted.
 use super::rig::{Rig, TRUST, accept_all, object, pattern, within};
 use crate::Ack;
-use crate::client::{Connection, Error, Target};
+use crate::client::{Connection, Dial, DialError, Error, PeerClient, Target};
 use crate::connection::Ended;
-use crate::frame::{Frame, Hello, Message, PROTOCOL_VERSION, Put, PutBody, Windows};
+use crate::frame::{FEATURES, Frame, Hello, Message, PROTOCOL_VERSION, Put, PutBody, Windows};
 use crate::server::Refusal;
 use bytes::Bytes;
+use isthmus_report::cause::PeerCause;
 use isthmus_support::certificate;
 use rustls::pki_types::ServerName;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use storage_core::identity::{self, Identity, IdentityFiles};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -25,7 +27,7 @@ impl Rig {
         .await;
         let all: u64 = Refusal::ALL.iter().map(|r| self.counters.refused(*r)).sum();
         assert_eq!(all, 1, "counted once, as {}", why.label());
-        assert_eq!(self.counters.connections_open.load(std::sync::atomic::Ordering::Relaxed), 0);
+        assert_eq!(self.counters.connections_open.load(Ordering::Relaxed), 0);
     }
 
     /// A caller with a valid certificate that has exchanged Hello and writes frames by hand.
@@ -194,8 +196,6 @@ async fn a_listener_of_another_ca_or_name_or_identity_is_refused_by_the_caller()
 
 #[tokio::test]
 async fn a_failed_connection_names_its_cause() {
-    use crate::client::{Dial, PeerClient};
-    use isthmus_report::cause::PeerCause;
     let (rig, tasks) = (Rig::new(accept_all()).await, tokio_util::task::TaskTracker::new());
     let dir = tempfile::tempdir().unwrap();
     let other_ca = made(dir.path(), "another CA", &[&certificate::spiffe_id(TRUST, "fra")]).await;
@@ -206,14 +206,14 @@ async fn a_failed_connection_names_its_cause() {
         (Target { identities: vec![certificate::spiffe_id(TRUST, "lon")], ..rig.target() }, &fra, PeerCause::Identity),
         (Target { peer_site: "lon".into(), ..rig.target() }, &fra, PeerCause::SiteId),
     ] {
-        let Err(failed) = PeerClient.dial_with_cause(&target, identity, &tasks).await else { panic!("{target:?}") };
+        let Err(failed) = PeerClient.dial(&target, identity, &tasks).await else { panic!("{target:?}") };
         assert_eq!(failed.cause, cause, "{}", failed.error);
         assert_eq!(PeerCause::of_message(&failed.error.to_string()), cause, "the message agrees: {}", failed.error);
     }
     // Only the listener objects, with an alert that follows the handshake.
     let authority = certificate::authority("a third CA").unwrap();
     let stranger = rig.signed(&authority, "fra", &certificate::spiffe_id(TRUST, "fra")).await;
-    let Err(failed) = PeerClient.dial_with_cause(&rig.target(), &stranger, &tasks).await else { panic!("accepted") };
+    let Err(failed) = PeerClient.dial(&rig.target(), &stranger, &tasks).await else { panic!("accepted") };
     assert_eq!(failed.cause, PeerCause::Tls, "{}", failed.error);
 }
 
@@ -284,7 +284,7 @@ async fn a_frame_cut_short_by_the_end_of_the_line_reaches_nobody() {
     line.write_all(&put[..put.len() - 1]).await.unwrap();
     line.shutdown().await.unwrap();
     until_closed(&mut line).await;
-    assert_eq!(rig.counters.versions.load(std::sync::atomic::Ordering::Relaxed), 0);
+    assert_eq!(rig.counters.versions.load(Ordering::Relaxed), 0);
 }
 
 #[tokio::test]
@@ -311,13 +311,77 @@ async fn a_newer_peer_that_speaks_this_version_too_is_answered_in_it() {
 }
 
 #[tokio::test]
-async fn an_older_peer_is_told_why_it_is_let_go() {
+async fn a_sender_of_another_protocol_version_is_told_why_it_is_refused() {
     let rig = Rig::new(accept_all()).await;
     let mut line = rig.raw_unheard(Hello { versions: (0, 0), ..hello() }).await;
     let Message::Goodbye(why) = answer(&mut line).await else { panic!("no word") };
     assert!(why.contains("version 1"), "{why}");
     until_closed(&mut line).await;
     rig.until_refused(Refusal::ProtocolVersion).await;
+}
+
+/// Dials a listener that announces `features`.
+async fn dial_listener_with(rig: &Rig, features: &[&str]) -> Result<Connection, DialError> {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let target = Target { endpoint: listener.local_addr().unwrap().to_string(), ..rig.target() };
+    let tls = TlsAcceptor::from(rig.identity("ams").await.configs().server);
+    let windows = Some(Windows { connection_bytes: 16 << 20, stream_bytes: 1 << 20, streams: 16 });
+    let features = features.iter().map(ToString::to_string).collect();
+    let listening = async {
+        let mut line = tls.accept(listener.accept().await.unwrap().0).await.unwrap();
+        send(&mut line, Message::Hello(Hello { site: "ams".into(), windows, features, ..hello() })).await;
+        line
+    };
+
+    let identity = rig.identity("fra").await;
+    within(async { tokio::join!(listening, PeerClient.dial(&target, &identity, &rig.client_tasks)) }).await.1
+}
+
+#[tokio::test]
+async fn a_listener_before_0_4_0_is_refused_whatever_features_it_has() {
+    let rig = Rig::new(accept_all()).await;
+    for (release, named) in [("release=0.3.0+a5ebdd65", "release 0.3.0"), ("unnamed", "a release before 0.4.0")] {
+        let features = [FEATURES, &["pieces", "publishes", release]].concat();
+        let Err(failed) = dial_listener_with(&rig, &features).await else { panic!("{release} is accepted") };
+
+        let message = failed.to_string();
+        assert_eq!(failed.cause, PeerCause::OldRelease, "{message}");
+        assert!(message.contains(named) && message.ends_with("upgrade it to 0.4.0 first"), "{message}");
+    }
+}
+
+#[tokio::test]
+async fn a_listener_on_0_4_0_with_an_external_store_is_not_taken_for_an_old_one() {
+    let rig = Rig::new(accept_all()).await;
+    let features = [FEATURES, &["release=0.4.0+f4218507", "store="]].concat();
+
+    let connection = dial_listener_with(&rig, &features).await.unwrap();
+
+    assert_eq!(connection.release(), "0.4.0+f4218507");
+    assert!(!connection.takes_pieces() && !connection.publishes() && !connection.store_lacks().is_empty());
+}
+
+#[tokio::test]
+async fn a_sender_that_is_known_to_be_old_is_told_to_upgrade_until_it_has() {
+    let rig = Rig::new(accept_all()).await;
+    let early = rig.connect().await;
+    rig.is_peer_old.store(true, Ordering::Relaxed);
+    within(early.closed()).await;
+
+    let identity = rig.identity("fra").await;
+    let Err(failed) = PeerClient.dial(&rig.target(), &identity, &rig.client_tasks).await else { panic!("accepted") };
+    assert!(failed.to_string().ends_with("upgrade it to 0.4.0 first"), "{failed}");
+    // A sender that took the refusal for an old release of the listener would refuse it in turn, for ever.
+    assert_eq!(failed.cause, PeerCause::Protocol);
+
+    rig.is_peer_old.store(false, Ordering::Relaxed);
+    rig.connect().await;
+}
+
+#[test]
+fn every_feature_that_0_4_0_tests_is_announced() {
+    let tested = "reconcile buckets read return drills one-way-drills live-drills contents encrypts undeletes protects decides pools";
+    assert!(tested.split(' ').all(|feature| FEATURES.contains(&feature)));
 }
 
 #[tokio::test]
@@ -392,7 +456,8 @@ async fn credit_that_nobody_spent_ends_the_connection_of_the_sender() {
     let generous = tokio::spawn(async move {
         let mut line = tls.accept(listener.accept().await.unwrap().0).await.unwrap();
         let windows = Some(Windows { connection_bytes: 16 << 20, stream_bytes: 1 << 20, streams: 16 });
-        send(&mut line, Message::Hello(Hello { site: "ams".into(), windows, ..hello() })).await;
+        let features = vec![crate::frame::release_feature()];
+        send(&mut line, Message::Hello(Hello { site: "ams".into(), windows, features, ..hello() })).await;
         line.write_all(&Frame::connection(Message::Credit(u32::MAX)).encode().unwrap()).await.unwrap();
         line.flush().await.unwrap();
         std::future::pending::<()>().await;

@@ -1,5 +1,5 @@
 //! Fixtures for peer protocol tests: a listening site, certificates, a receiver, a relay and request bodies.
-use crate::client::{Connection, Error, PeerClient, Target};
+use crate::client::{Connection, Dial, Error, PeerClient, Target};
 use crate::server::{Counters, KnownPeer, Server, Settings};
 use crate::{Ack, Incoming, Outgoing, Receiver};
 use bytes::Bytes;
@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use isthmus_link::{Reason, Why};
 use isthmus_support::certificate;
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use storage_core::clock::SystemClock;
@@ -35,18 +36,23 @@ pub struct Rig {
     pub counters: Arc<Counters>,
     /// The listener's identity.
     pub identity: Arc<Identity>,
+    /// Whether the listener's site has found that `fra` runs a release that is too old.
+    pub is_peer_old: Arc<AtomicBool>,
     pub stop: CancellationToken,
     pub tasks: TaskTracker,
     pub client_tasks: TaskTracker,
 }
 
-struct Script<F>(F);
+struct Script<F>(F, Arc<AtomicBool>);
 
 #[async_trait::async_trait]
 impl<F: Fn(Incoming) -> BoxFuture<'static, Ack> + Send + Sync + 'static> Receiver for Script<F> {
     async fn receive(&self, incoming: Incoming) -> Ack {
         assert_eq!((incoming.site.as_str(), incoming.peer.as_str()), ("fra", "frankfurt"));
         (self.0)(incoming).await
+    }
+    fn has_old_release(&self, peer: &str) -> bool {
+        peer == "frankfurt" && self.1.load(Ordering::Relaxed)
     }
     async fn highest_epoch(&self, site: &str, link: &str) -> u64 {
         if (site, link) == ("fra", "rule/bucket") { EPOCH } else { 0 }
@@ -82,11 +88,12 @@ impl Rig {
         let identity = Identity::load(IdentityFiles::in_folder(&certificates.path().join("ams"))).await.unwrap();
         let identity = Arc::new(identity);
         let counters = Arc::new(Counters::default());
+        let is_peer_old = Arc::new(AtomicBool::new(false));
         let server = Server {
             site: "ams".into(),
             identity: identity.clone(),
             resolver: Arc::new(resolve),
-            receiver: Arc::new(Script(receive)),
+            receiver: Arc::new(Script(receive, is_peer_old.clone())),
             clock: Arc::new(SystemClock),
             settings,
             counters: counters.clone(),
@@ -95,7 +102,17 @@ impl Rig {
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let server = Arc::new(server);
         tasks.spawn(server.clone().run(listener, tasks.clone(), stop.clone()));
-        Rig { certificates, endpoint, server, counters, identity, stop, tasks, client_tasks: TaskTracker::new() }
+        Rig {
+            certificates,
+            endpoint,
+            server,
+            counters,
+            identity,
+            is_peer_old,
+            stop,
+            tasks,
+            client_tasks: TaskTracker::new(),
+        }
     }
 
     /// An identity with this URI, signed by `ca`, that trusts the listener.
@@ -124,7 +141,7 @@ impl Rig {
     }
 
     pub async fn try_connect(&self, target: &Target, identity: &Identity) -> Result<Connection, Error> {
-        within(PeerClient::connect(target, identity, &self.client_tasks)).await
+        within(PeerClient.dial(target, identity, &self.client_tasks)).await.map_err(|failed| failed.error)
     }
 
     pub async fn connect(&self) -> Connection {

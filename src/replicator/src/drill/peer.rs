@@ -39,7 +39,7 @@ impl DrillSite {
     }
 
     /// The connection to the peer, while it is open.
-    pub(super) fn peer_connection(&self, plan: &Plan) -> Option<Arc<client::Connection>> {
+    fn peer_connection(&self, plan: &Plan) -> Option<Arc<client::Connection>> {
         self.connections.get(&plan.peer)?.connection()
     }
 }

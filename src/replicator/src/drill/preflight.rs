@@ -5,8 +5,7 @@ use super::participant::Participant;
 use super::site::DrillSite;
 use anyhow::{Context, bail, ensure};
 use isthmus_drill::endpoint::Extent;
-use isthmus_drill::{Direction, Plan, Type};
-use isthmus_peer::client::{Drilling, Error};
+use isthmus_drill::{Plan, Type};
 use isthmus_peer::frame::drill::Act;
 use isthmus_report::failover::DEFAULT_GROUP;
 use isthmus_report::link::is_standby;
@@ -49,10 +48,6 @@ pub(super) async fn check(participant: &Participant, plan: &Plan, extent: Extent
     let here = participant.check()?;
     check_lags(site, peer)?;
     check_certificate(here.certificate_millis, plan, "this site")?;
-    if let Some(drills) = site.peer_connection(plan).map(|connection| connection.drills()) {
-        ensure!(plan.direction == Direction::Both || drills.one_way, Error::NoDrills(Drilling::ONE_WAY));
-        ensure!(!plan.is_live() || drills.live, Error::NoDrills(Drilling::LIVE));
-    }
     if plan.is_live() {
         live::named_links(site, plan)?;
     }

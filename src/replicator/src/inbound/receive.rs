@@ -120,6 +120,9 @@ impl Receiver for SiteReceiver {
     async fn stage(&self, incoming: Incoming, slot: Slot) -> Ack {
         self.receive_traced(incoming, Some(slot)).await
     }
+    fn has_old_release(&self, peer: &str) -> bool {
+        self.site.as_ref().is_some_and(|site| site.channel.has_old_release(peer))
+    }
     fn publishes(&self) -> bool {
         self.takes_pieces() && self.site.is_some()
     }

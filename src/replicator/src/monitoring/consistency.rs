@@ -2,7 +2,6 @@
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::link_watch::LinkWatch;
 use isthmus_link::order::{Disorder, Wait};
-use isthmus_peer::client::PeerInfo;
 use isthmus_report::LinkReport;
 use isthmus_report::consistency::{Blocker, Consistency, ReplicaState};
 use isthmus_rule::Rule;
@@ -22,7 +21,7 @@ pub(super) fn judge(replica: &mut Consistency, link: &LinkReport, rule: &Rule, w
         replica.state = match &*watch.far_end.borrow() {
             _ if is_synchronous && has_drained => ReplicaState::Consistent,
             _ if is_synchronous || rule.commit_order => ReplicaState::Unknown,
-            Some(FarEnd::Site(connection)) if PeerInfo::of(connection).publishes() => ReplicaState::Unordered,
+            Some(FarEnd::Site(connection)) if connection.publishes() => ReplicaState::Unordered,
             Some(_) => ReplicaState::OlderPeer,
             None => ReplicaState::Unordered,
         };

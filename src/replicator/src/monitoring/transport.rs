@@ -5,8 +5,8 @@ pub(crate) use measure::measure;
 
 use crate::outbound::connections::Connections;
 use crate::outbound::links::Links;
+use isthmus_peer::client::Connection;
 use isthmus_peer::client::meter::{Bottleneck, Totals, TransportStats};
-use isthmus_peer::client::{Connection, Transport};
 use isthmus_report::LinkReport;
 use isthmus_report::transport::{TransportLimit, TransportReport};
 use isthmus_rule::RuleSet;
@@ -35,7 +35,7 @@ pub(crate) fn reports(
     for peer in connections.all() {
         let Some(connection) = peer.connection() else { continue };
         let name = &peer.doc.name;
-        let stats = Transport::of(&connection).stats();
+        let stats = connection.stats();
         let reports = by_peer.remove(name.as_str()).unwrap_or_default();
         let mut busy = reports.iter().filter(|link| link.backlog_versions != Some(0));
         let configured = busy.find_map(|link| configured_limit(links, &rules, link, stats.bottleneck));

@@ -22,7 +22,7 @@ use isthmus_rule::plan::{self, LinkName, LinkView};
 use isthmus_rule::requested::Requested;
 use isthmus_rule::{Rule, RuleSet};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::Clock;
@@ -53,7 +53,6 @@ enum Known {
     #[default]
     Nothing,
     Status(Instant, Status),
-    StoreTooOld,
 }
 
 /// Carries the messages of one site's store.
@@ -152,28 +151,22 @@ impl Coordination {
     }
 
     /// Describes a role. The store learns of a lost connection only from seconds of silence, but writes fail at once.
-    fn role_state(&self, role: &RoleStatus, links: &[&OptionLink], too_old: &BTreeSet<String>) -> OptionState {
+    fn role_state(&self, role: &RoleStatus, links: &[&OptionLink]) -> OptionState {
         let to_decider =
             role.term.as_ref().and_then(|term| links.iter().find(|it| it.view.peer.site_id() == term.site));
         match to_decider {
             Some(link) if link.view.settings().suspend => OptionState::suspended(),
             Some(link) if self.connection(link).is_none() => OptionState::unreachable(&link.view.peer.site_id()),
-            _ => OptionState::of_role(role, too_old),
+            _ => OptionState::of_role(role),
         }
     }
 
     fn report(&self, rule: &Rule, links: &[&OptionLink]) -> GuaranteeReport {
-        let lacking = |supports: fn(&Connection) -> bool| -> BTreeSet<String> {
-            let lacks = |link: &&&OptionLink| self.connection(link).is_some_and(|connection| !supports(&connection));
-            links.iter().filter(lacks).map(|link| link.view.peer.site_id()).collect()
-        };
-        let (cannot_decide, cannot_confirm) = (lacking(Connection::decides), lacking(Connection::undeletes));
         let known = self.known.lock();
         let (status, otherwise) = match &*known {
             Known::Status(at, status) if at.elapsed() < STATUS_VALID => {
                 (Some(status), OptionState::unknown("the local store has not applied the option yet"))
             }
-            Known::StoreTooOld => (None, OptionState::store_too_old()),
             _ => (None, OptionState::unknown("the local store does not answer")),
         };
         let (bucket, prefix) = (&rule.bucket, &rule.filter.prefix);
@@ -188,12 +181,12 @@ impl Coordination {
             configured_site: rule.deciding_site.clone(),
             deciding_site: role.and_then(|role| Some(role.term.as_ref()?.site.clone())),
             conditional_writes: rule.deciding_site.as_ref().map(|_| match role {
-                Some(role) => self.role_state(role, links, &cannot_decide),
+                Some(role) => self.role_state(role, links),
                 None => otherwise.clone(),
             }),
             is_degraded: synchronous.filter(|it| it.is_degraded || !it.has_unconfirmed_past).map(|it| it.is_degraded),
             synchronous: rule.synchronous.map(|settings| match synchronous {
-                Some(status) => OptionState::of_synchronous(status, settings.continues, &cannot_confirm),
+                Some(status) => OptionState::of_synchronous(status, settings.continues),
                 None => otherwise.clone(),
             }),
         }

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use async_trait::async_trait;
 use isthmus_journal::Journal;
 use isthmus_peer::channel::{CallError, Peers};
-use isthmus_peer::client::{Connection, Dial, PeerInfo, Target};
+use isthmus_peer::client::{Connection, Dial, Target};
 use isthmus_report::PeerReport;
 use isthmus_report::capability::Capability;
 use isthmus_report::cause::{Failure, PeerCause};
@@ -61,8 +61,7 @@ impl PeerHandle {
     }
 
     fn store_lacks(&self) -> Vec<Capability> {
-        self.connection()
-            .map_or_else(|| self.last_lacks.borrow().clone(), |connection| PeerInfo::of(&connection).store_lacks())
+        self.connection().map_or_else(|| self.last_lacks.borrow().clone(), |connection| connection.store_lacks())
     }
 
     pub fn report(&self, now_millis: u64) -> PeerReport {
@@ -247,6 +246,11 @@ impl Peers for Connections {
 
     fn store_lacks(&self, peer: &str) -> Vec<Capability> {
         self.get(peer).map(|handle| handle.store_lacks()).unwrap_or_default()
+    }
+
+    fn has_old_release(&self, peer: &str) -> bool {
+        let cause = self.get(peer).and_then(|handle| handle.failure.borrow().as_ref().map(|failure| failure.cause));
+        cause == Some(PeerCause::OldRelease)
     }
 
     async fn connected(&self, peer: &str) {

@@ -2,7 +2,7 @@
 use super::send::open_reads::with_permit;
 use futures::{StreamExt, stream};
 use isthmus_backend::Body;
-use isthmus_peer::client::{Connection, Transport};
+use isthmus_peer::client::Connection;
 use isthmus_peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
 use std::io;
 use std::ops::Range;
@@ -20,7 +20,7 @@ pub(crate) const TIMED_OUT: &str = "the peer did not respond in time";
 pub(crate) fn body(connection: &Arc<Connection>, read: &ReadRequest, range: Range<u64>) -> Body {
     let (connection, read) = (connection.clone(), read.clone());
     let starts = (range.start..range.end).step_by(READ_BYTES_MAX as usize);
-    let extra = Transport::of(&connection).extra_reads(starts.size_hint().0.saturating_sub(READS_AT_ONCE));
+    let extra = connection.extra_reads(starts.size_hint().0.saturating_sub(READS_AT_ONCE));
     let at_once = READS_AT_ONCE + extra.as_ref().map_or(0, |extra| extra.num_permits());
     let chunks = futures::stream::iter(starts).map(move |offset| {
         let bytes = u32::try_from(range.end - offset).map_or(READ_BYTES_MAX, |left| left.min(READ_BYTES_MAX));

@@ -41,6 +41,7 @@ impl PeerCause {
             _ if message.starts_with("TargetNotVersioned") => PeerCause::Unversioned,
             _ if message.starts_with("ClockSkewed") => PeerCause::ClockSkewed,
             _ if mentions(message, &["revocation list", "revocation status unknown"]) => PeerCause::RevocationList,
+            _ if message.starts_with("refused the peer at ") => PeerCause::OldRelease,
             _ if mentions(message, &["protocol version"]) => PeerCause::Protocol,
             _ if mentions(message, &["accessdenied", "credentials"]) => PeerCause::AccessDenied,
             _ if mentions(message, &["reports site id", "announces", "another site"]) => PeerCause::SiteId,

@@ -1,6 +1,6 @@
 //! The macro that turns the declaration of an operation into a trait's method, a client and a server, and what those need.
 use super::tagged::Reply;
-use crate::message::{ApiAnswer, ApiCall, UNKNOWN_OPERATION};
+use crate::message::{ApiAnswer, ApiCall};
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde::Serialize;
@@ -39,11 +39,6 @@ pub trait ApiClient: Send + Sync {
 
     /// Sends a request with tagged fields. Returns the answer, and the messages that follow it.
     async fn send_tagged(&self, call: ApiCall, delivery: Delivery) -> Result<(ApiAnswer, Vec<Bytes>), Error>;
-}
-
-/// Whether the store has refused `operation` because it is too old to know it.
-pub fn is_unknown_operation(operation: &str, error: &Error) -> bool {
-    matches!(error, Error::Invalid(why) if why.contains(&format!("{operation} {UNKNOWN_OPERATION}")))
 }
 
 /// Encodes the request or the reply of the operation `name`.
@@ -85,10 +80,7 @@ pub(crate) struct Arguments<'a, T>(pub T, pub PhantomData<&'a T>);
 
 /// Expands to the part of an operation that depends on its encoding.
 macro_rules! wire {
-    (name json($name:expr $(; $($field:ident: $type:ty),*)?)) => { $name };
-    (name tagged($variant:ident)) => { stringify!($variant) };
-
-    (json_name json $form:tt) => { Some(wire!(name json $form)) };
+    (json_name json($name:expr $(; $($field:ident: $type:ty),*)?)) => { Some($name) };
     (json_name tagged $form:tt) => { None };
 
     // The future of a client's request.
@@ -139,7 +131,6 @@ macro_rules! operations {
             fn $method:ident($($argument:ident: $argument_type:ty),*) -> $reply:ty {
                 wire: $encoding:ident $form:tt,
                 send: $delivery:expr,
-                $(if_unknown: $if_unknown:expr,)?
                 run: $run:expr,
             }
         )*}
@@ -167,12 +158,7 @@ macro_rules! operations {
                     Location::OtherProcess(client) => client,
                 };
 
-                let asking = wire!(ask $encoding $form, client, $delivery, ($($argument)*));
-                match asking.await {
-                    Ok(reply) => Ok(reply),
-                    $(Err(error) if is_unknown_operation(wire!(name $encoding $form), &error) => $if_unknown,)?
-                    Err(error) => Err(error),
-                }
+                wire!(ask $encoding $form, client, $delivery, ($($argument)*)).await
             }
         )*}
 

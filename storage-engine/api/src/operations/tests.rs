@@ -60,14 +60,11 @@ async fn a_request_is_its_argument_and_a_reply_is_its_value() {
 }
 
 #[tokio::test]
-async fn an_earlier_store_yields_the_declared_result() {
+async fn a_request_without_an_argument_is_null_and_a_refusal_is_an_error() {
     let store = Recorder::default();
 
-    assert!(store.locations().await.unwrap().is_none());
-    assert!(store.passes().await.unwrap().is_empty());
-    assert!(store.completeness(None).await.unwrap().is_none());
-    assert!(store.migrations().await.unwrap().is_empty());
-    assert!(is_unknown_operation("Consumers", &store.consumers().await.unwrap_err()));
+    assert!(store.locations().await.is_err());
+    assert!(store.passes().await.is_err());
 
     let expected = ["Locations", "Passes"].map(|name| (name.to_owned(), "null".to_owned()));
     assert_eq!(*store.requests.lock().unwrap(), expected);
@@ -81,7 +78,7 @@ async fn a_reply_of_another_form_is_an_error() {
 
 #[tokio::test]
 async fn several_arguments_in_json_are_an_array() {
-    let store = Recorder::default();
+    let store = Recorder { reply: Some("null"), ..Recorder::default() };
 
     assert!(store.activity("token", Duration::from_secs(2)).await.unwrap().is_none());
 

@@ -67,8 +67,6 @@ async fn add_drives(
 ) -> anyhow::Result<()> {
     let nodes = shared.nodes();
     check_unused(&nodes, pool.id)?;
-    let old = pools::too_old_to_share(&nodes).join(", ");
-    ensure!(old.is_empty(), "these nodes run a release that cannot add drives to a node: {old}; upgrade them first");
 
     // Nodes may know each other by different addresses, so only the names count.
     let names = || pool.members.iter().map(|member| &member.name);

@@ -218,9 +218,6 @@ impl DriveRequests for NodeDrive {
         limit: usize,
         skipped: &[Range<String>],
     ) -> Result<Heads, RequestError> {
-        if !self.link.speaks_version_2() {
-            return self.scan(bucket, prefix, after, limit).await;
-        }
         let (prefix, after, skipped) = (prefix.into(), after.map(String::from), skipped.to_vec());
         let op = ReadOp::ScanExcept { bucket, prefix, after, limit, skipped };
         expect!(self, self.read(op), Reply::Heads(heads) => heads)

@@ -36,10 +36,6 @@ pub trait DriveNetwork: Send + Sync + 'static {
     fn name(&self, node: usize) -> String;
     /// Records the result of a speed test of the link to a node.
     fn note_speed(&self, _node: usize, _is_slow: bool) {}
-    /// Whether the node's release verifies and rebuilds the shards of its drives when the primary orders that.
-    fn takes_orders(&self, _node: usize) -> bool {
-        false
-    }
 }
 
 /// How requests reach a node.
@@ -90,17 +86,12 @@ impl Link {
         }
     }
 
-    /// Returns the connection for orders, unless the node is this one or takes none.
+    /// Returns the connection for orders, unless the node is this one.
     pub fn for_orders(&self) -> Option<&Connection> {
         match &self.route {
-            Route::Remote { shards, .. } if self.network.takes_orders(self.node) => Some(shards),
+            Route::Remote { shards, .. } => Some(shards),
             _ => None,
         }
-    }
-
-    /// Whether the node is this one, or has the requests that came with the orders in version 2 of the node protocol.
-    pub fn speaks_version_2(&self) -> bool {
-        !matches!(self.route, Route::Remote { .. }) || self.network.takes_orders(self.node)
     }
 
     /// Tests the bandwidth to another node.

@@ -113,7 +113,7 @@ messages! {
         Call { handle: u64, request: DriveRequest } = 3,
         Change { handle: u64, op: ChangeOp } = 4,
         Shard { stream: u64, op: ShardOp } = 5,
-        /// Verify, rebuild or repair shards of a drive. This request and the next two need version 2 of the node protocol.
+        /// Verify, rebuild or repair shards of a drive.
         Order { handle: u64, number: u64, order: Bytes } = 6,
         /// Cancel an order, or discard the inline shard that it has rebuilt.
         EndOrder(value: u64) = 7,
@@ -142,7 +142,6 @@ messages! {
         LastChange { bucket: BucketId, key: String, version: VersionId } = 6,
         Tail { bucket: BucketId, after: Lsn, limit: usize } = 7,
         NeedsBlob(value: Uuid) = 8,
-        /// This operation needs version 2 of the node protocol.
         ScanExcept {
             bucket: BucketId, prefix: String, after: Option<String>, limit: usize, skipped: Vec<Range<String>>
         } = 9,

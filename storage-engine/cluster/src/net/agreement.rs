@@ -12,7 +12,7 @@ use uuid::Uuid;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Agreement {
     site: String,
-    /// Pool 1, where a release without pools expects it. It has no names if it is not configured.
+    /// Pool 1, whose fields are at the top level of the message. It has no names if it is not configured.
     #[serde(flatten)]
     first: PoolShape,
     #[serde(default)]

@@ -10,9 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage_model::quorum::SetQuorum;
 use storage_object::pools::{PoolId, PoolState};
 
-/// The version of the node protocol since which a node can have drives in several pools.
-const SHARED_NODES_PROTOCOL: u32 = 2;
-
 /// What the nodes of a pool do for the store. A pool without a stage is new, and has never held data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -135,12 +132,6 @@ pub fn is_formatted(nodes: &Nodes, pool: &NodePool) -> bool {
 /// Whether nothing keeps the primary from attaching a new pool at any moment.
 pub fn is_being_attached(nodes: &Nodes, pool: &NodePool) -> bool {
     check_new(nodes, pool).is_ok() && nodes.up().all(|(_, state)| state.format_problem.is_none())
-}
-
-/// Returns the names of the nodes whose release cannot have drives in several pools.
-pub fn too_old_to_share(nodes: &Nodes) -> Vec<&str> {
-    let old = nodes.serving().filter(|(_, state)| state.protocol < SHARED_NODES_PROTOCOL);
-    old.map(|(node, _)| nodes.topology.member(node).name.as_str()).collect()
 }
 
 /// The primary's next actions on pools.
@@ -288,8 +279,8 @@ mod tests {
 
     #[test]
     fn the_golden_state_of_a_node_announces_that_it_takes_orders() {
-        let protocol = |json: &str| serde_json::from_str::<NodeState>(json).unwrap().protocol;
-        assert_eq!([r#"{"protocol":2}"#, "{}"].map(protocol), [2, 0]);
+        let state = NodeState { protocol: crate::PROTOCOLS.newest, ..NodeState::default() };
+        assert_eq!(serde_json::to_value(state).unwrap()["protocol"], 2);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 use storage_cluster::admin::{Command, PoolCommand};
-use storage_cluster::{LayoutError, Member, NotReady, PoolLayout, PoolSettings, Protocols, Topology};
+use storage_cluster::{LayoutError, Member, NotReady, PoolLayout, PoolSettings, Topology};
 use storage_drive::folder;
 use storage_object::Objects;
 use storage_object::cluster::NodeRole;
@@ -120,21 +120,6 @@ fn a_pool_on_existing_nodes_gives_them_drives_but_no_other_ids() {
     assert!(Topology::new(&members(0), 1, None, &[pool(2, members(1), 1)]).is_err());
     assert!(Topology::new(&members(0), 0, None, &[pool(2, members(4), 1)]).is_err());
     assert!(Topology::new(&members(0), 1, None, &[pool(2, members(0), 0)]).is_err());
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn no_drives_are_added_while_a_node_runs_the_previous_release() {
-    let mut cluster = Cluster::configured_as(4, 1).await;
-    cluster.configurations[2].protocols = Protocols { oldest: 1, newest: 1 };
-    cluster.start_all().await;
-    cluster.until_healthy().await;
-    let members = cluster.configurations[0].cluster.members.clone();
-    let pool = PoolSettings { id: 2, members, drives_per_node: 1, parity: None };
-    let command =
-        PoolCommand::AddDrives { pool, directories: vec![cluster.dir.path().join("new")], is_confirmed: true };
-    let refusal = cluster.pool_command(0, command).await.unwrap_err().to_string();
-    assert!(refusal.contains("n2; upgrade them first"), "{refusal}");
 }
 
 #[tokio::test]

@@ -74,10 +74,11 @@ async fn a_store_from_one_machine_keeps_its_objects_and_cursors() {
 async fn a_node_that_does_not_match_is_named_and_nothing_is_written() {
     let mut cluster = Cluster::configured().await;
     let right = cluster.configurations[3].clone();
-    let mistakes: [(&str, fn(&mut Configuration)); 6] = [
+    let mistakes: [(&str, fn(&mut Configuration)); 7] = [
         ("its member list is", |node| node.cluster.members[1].name = "other".into()),
         ("1 drives per node", |node| node.store.drives.truncate(1)),
         ("is too far from release", |node| node.protocols = Protocols { oldest: 7, newest: 8 }),
+        ("upgrade one release at a time", |node| node.protocols = Protocols { oldest: 1, newest: 1 }),
         ("ahead of the other nodes", |node| node.clock_ahead_millis = 180_000),
         ("had a store before", |node| node.store.had_store = true),
         ("which is not this store", |node| {

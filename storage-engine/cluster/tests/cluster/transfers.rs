@@ -211,28 +211,3 @@ async fn a_killed_follower_leaves_no_part_of_its_upload_and_its_stale_connection
     directly(&cluster, [primary, a], &put("large3").sign(cluster.s3(a))).await;
     cluster.holds(a, &["large", "large2", "large3"]).await;
 }
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn a_node_of_the_first_protocol_gets_only_the_orders_that_it_knows() {
-    let mut cluster = wide_cluster().await;
-    let [old, new, other] = [0, 1, 2];
-    cluster.configurations[old].protocols.newest = 1;
-    started(&mut cluster).await;
-    let huge = content("large").repeat(2);
-
-    for (primary, follower, key) in [(new, old, "large"), (old, new, "large2")] {
-        cluster.command(other, Command::MovePrimary { to: Some(format!("n{primary}")) }).await.unwrap();
-        cluster.until_healthy().await;
-        let traffic_of = async |call: Call| {
-            cluster.take_traffic(primary);
-            let answer = send(cluster.s3(follower), &call.sign(cluster.s3(follower))).await.expect(200);
-            (answer, cluster.take_traffic(primary))
-        };
-        assert!(traffic_of(put(key).body(&huge)).await.1 < huge.len(), "large shards are still delegated");
-        let (answer, traffic) = traffic_of(get(key)).await;
-        assert!(answer.body == huge && traffic < huge.len());
-        assert!(traffic_of(put(key)).await.1 > 2 * content(key).len(), "small shards pass through the primary");
-    }
-    cluster.holds(other, &["large", "large2"]).await;
-}

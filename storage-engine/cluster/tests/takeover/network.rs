@@ -69,8 +69,6 @@ pub struct Path {
     /// A pipe stops before the first such request.
     pub stalls_at: Option<Step>,
     pub has_stalled: bool,
-    /// Whether the receiver runs a release that takes no orders.
-    pub is_old: bool,
 }
 
 type Running = (Vec<Arc<DriveHost>>, CancellationToken);
@@ -194,10 +192,6 @@ impl DriveNetwork for Endpoint {
     fn is_up(&self, node: usize) -> bool {
         let state = self.network.0.borrow();
         state.hosts[node].is_some() && state.is_open(node, self.node)
-    }
-
-    fn takes_orders(&self, node: usize) -> bool {
-        !self.network.0.borrow().paths[self.node][node].is_old
     }
 
     fn name(&self, node: usize) -> String {

@@ -156,11 +156,6 @@ async fn rebuild_with(from: &[usize], path: Path) -> Verdict {
 }
 
 #[test]
-fn the_primary_rebuilds_the_drive_of_a_node_that_takes_no_orders() -> Verdict {
-    simulate(rebuild_with(&[0], Path { is_old: true, stalls_at: Some(Step::Order), ..Path::default() }))
-}
-
-#[test]
 fn the_primary_rebuilds_the_drive_of_a_node_that_reaches_too_few_shards() -> Verdict {
     simulate(rebuild_with(&[1, 3], Path { is_cut: true, ..Path::default() }))
 }

@@ -8,7 +8,6 @@ mod versions;
 use super::collect::uploads::bucket_of;
 use super::recovery_window::{Erase, EraseStep, Erased, Stage};
 use crate::metadata::bucket::Buckets;
-use crate::metadata::cluster::Cluster;
 use crate::metadata::system::SystemObjects;
 use crate::metadata::tier::{ColdCopy, Tiers};
 use crate::metadata::upload::state::{UploadDocument, UploadState};
@@ -32,7 +31,6 @@ const PACKS_AT_ONCE: usize = 64;
 pub(crate) struct Eraser {
     pub(crate) sets: Arc<Sets>,
     pub(crate) system: Arc<SystemObjects>,
-    pub(crate) cluster: Arc<Cluster>,
     pub(crate) buckets: Arc<Buckets>,
     pub(crate) tiers: Arc<Tiers>,
     pub(crate) writer: Arc<VersionWriter>,
@@ -97,13 +95,6 @@ impl Eraser {
         done: &mut Erased,
     ) -> Result<Option<Stage>, Error> {
         debug_assert!(!request.dry_run, "a dry run ends before this stage");
-
-        // A node of an earlier release would close its connection at the unknown request.
-        let nodes = self.cluster.cluster_report().into_iter().flat_map(|report| report.nodes);
-        let releases: BTreeSet<_> = nodes.filter_map(|node| node.release).collect();
-        if releases.len() > 1 {
-            return Err(Error::Conflict("the nodes run different releases; finish the upgrade first".into()));
-        }
 
         let spared = Vec::from_iter(self.other_buckets(request).await?);
         let keys = ErasedKeys::new(request.keys().into_iter().map(String::from).collect(), request.is_prefix, spared);

@@ -10,7 +10,7 @@ use storage_model::version::VersionId;
 
 /// Executes a request about recoverable data or the ordered change feed.
 pub fn execute_recovery_window(objects: &Objects, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
-    let Store { sets, system, cluster, buckets, tiers, writer, operations, reader, windows, feed, .. } = &*objects.0;
+    let Store { sets, system, buckets, tiers, writer, operations, reader, windows, feed, .. } = &*objects.0;
     Box::pin(async move {
         Ok(match request {
             Request::History(query) => Response::History(reader.history(&query).await?),
@@ -48,8 +48,7 @@ pub fn execute_recovery_window(objects: &Objects, request: Request) -> BoxFuture
             }
             Request::Erase(request) => {
                 let publisher = &objects.0.publisher;
-                let eraser =
-                    with_clones!(Eraser { sets, system, cluster, buckets, tiers, writer, operations, publisher });
+                let eraser = with_clones!(Eraser { sets, system, buckets, tiers, writer, operations, publisher });
                 Response::Erase(DeleteAuthor::Erase.scope(Box::pin(eraser.erase(request))).await?)
             }
         })

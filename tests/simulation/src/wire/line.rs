@@ -298,7 +298,7 @@ fn start_sender(sim: &mut turmoil::Sim<'static>, ground: &Ground, sender: Arc<Se
         while !locked(&sender.left).is_empty() {
             match caller.dial(&target, &identity, &TaskTracker::new()).await {
                 Ok(line) => {
-                    let line = line.with_pool(target.clone(), identity.clone(), TaskTracker::new());
+                    let line = line.with_pool(None, target.clone(), identity.clone(), TaskTracker::new());
                     sender.push_all(&line).await;
                     // How the connection ended is only logged; if it is still open, all versions are there.
                     if let Ok(reason) = tokio::time::timeout(Duration::ZERO, line.closed()).await {

@@ -3,7 +3,7 @@
 use super::locked;
 use super::rng::Rng;
 use async_trait::async_trait;
-use isthmus_peer::client::{Connection, Dial, Error, PeerClient, Target};
+use isthmus_peer::client::{Connection, Dial, DialError, PeerClient, Target};
 use isthmus_peer::server::Listen;
 use std::io;
 use std::net::SocketAddr;
@@ -80,7 +80,7 @@ impl Caller {
 
 #[async_trait]
 impl Dial for Caller {
-    async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error> {
+    async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, DialError> {
         let opening = BreakingStream::open(target.endpoint.clone(), self.budget(), false, self.broken.clone());
         let connection = PeerClient::connect_over(opening, target, identity, tasks).await?;
         if !self.has_pools.load(Ordering::Relaxed) {

@@ -33,7 +33,7 @@ async fn send(entry: &AuditEntry, connection: &watch::Receiver<Line>) -> bool {
     match exchange(sender, AUDIT_OPERATION, Full::new(message).map_err(|never| match never {}).boxed_unsync()).await {
         Ok(Ok(_)) => true,
         Ok(Err(error @ Error::Invalid(_))) => {
-            tracing::warn!(%error, request = entry.request, "The store does not accept audit entries; upgrade it.");
+            tracing::warn!(%error, request = entry.request, "The store has refused an audit entry.");
             true
         }
         _ => false,

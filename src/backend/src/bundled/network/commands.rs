@@ -1,5 +1,5 @@
 //! Fetches admin commands from a store in another process.
-use super::{CONNECT_TIMEOUT, NetworkStore, is_unknown_operation, unexpected};
+use super::{CONNECT_TIMEOUT, NetworkStore, unexpected};
 use crate::Error;
 use crate::commands::CommandQueue;
 use async_trait::async_trait;
@@ -10,16 +10,9 @@ use storage_s3::admin::relay::{Command, Reply};
 #[async_trait]
 impl CommandQueue for NetworkStore {
     async fn next_command(&self, replicator: &str) -> Result<Option<Command>, Error> {
-        let mut connection = self.line.clone();
-        connection.mark_unchanged();
-        match self.ask(ApiCall::NextCommand { replicator: replicator.into() }, CONNECT_TIMEOUT).await {
-            Ok((ApiAnswer::Command(command), _)) => Ok(command),
-            Ok((other, _)) => Err(unexpected(&other)),
-            // An older store has no admin API. Upgrading it replaces the connection.
-            Err(error) if is_unknown_operation("NextCommand", &error) => {
-                connection.changed().await.map(|()| None).map_err(|_| self.away("this process is stopping"))
-            }
-            Err(error) => Err(error),
+        match self.ask(ApiCall::NextCommand { replicator: replicator.into() }, CONNECT_TIMEOUT).await? {
+            (ApiAnswer::Command(command), _) => Ok(command),
+            (other, _) => Err(unexpected(&other)),
         }
     }
 

@@ -1,5 +1,5 @@
 //! The requests of replicators that keep their journal in the store, and take over from each other.
-use super::{BRIEF, NetworkStore, exchange, framed, is_unknown_operation};
+use super::{BRIEF, NetworkStore, exchange, framed};
 use crate::Error;
 use async_trait::async_trait;
 use http_body_util::{BodyExt, Full};
@@ -9,19 +9,12 @@ use storage_object::journal::{self, JournalRequest};
 use storage_s3::admin::relay::SEND_OPERATION;
 use tokio::time::Instant;
 
-fn store_too_old_error() -> Error {
-    Error::Invalid("the store's release cannot keep the journal; upgrade it".into())
-}
-
 #[async_trait]
 impl JournalStore for NetworkStore {
     async fn call(&self, request: JournalRequest) -> Result<Vec<String>, Error> {
         let name = journal::OPERATION;
         let request = encode(name, &request)?;
-        match self.send_json(name, request, Delivery::Repeated(BRIEF)).await {
-            Err(error) if is_unknown_operation(name, &error) => Err(store_too_old_error()),
-            reply => decode(name, &reply?),
-        }
+        decode(name, &self.send_json(name, request, Delivery::Repeated(BRIEF)).await?)
     }
 }
 
@@ -32,8 +25,7 @@ pub async fn send_command(store: &NetworkStore, method: &str, path: &str, body: 
     // A command is sent only once, because it may not be safe to repeat.
     let answered = exchange(sender, SEND_OPERATION, command.map_err(|never| match never {}).boxed_unsync()).await;
     let answered = answered.map_err(|broken| Error::Unavailable(broken.0))?;
-    let (_, mut reader) = answered
-        .map_err(|error| if is_unknown_operation(SEND_OPERATION, &error) { store_too_old_error() } else { error })?;
+    let (_, mut reader) = answered?;
     serde_json::from_slice(&reader.message().await?.unwrap_or_default())
         .map_err(|error| Error::Invalid(error.to_string()))
 }

@@ -12,10 +12,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_api::framing::framed;
-use storage_api::message::{ApiAnswer, ApiCall, ApiRequest, PROTOCOL_VERSION};
+use storage_api::message::{ApiAnswer, ApiCall, ApiRequest, PROTOCOL_VERSION, UNKNOWN_OPERATION};
 use storage_api::serve::{FRAME_BYTES, KEEP_ALIVE, SILENCE_MAX, STREAM_WINDOW_BYTES};
 use storage_core::identity::{self, Identity};
 use storage_core::listen::HANDSHAKE_MAX;
+use storage_core::release::OldRelease;
+use storage_object::{Error, recovery_window};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -178,6 +180,7 @@ pub(super) async fn dial(
     let (sender, connection) = connect(target, identity).await?;
     let running = tasks.spawn(connection);
     greet(target, sender.clone()).await?;
+    check_release(sender.clone()).await?;
     if let Some(replaced) = replaced {
         greet(target, replaced).await?;
     }
@@ -203,6 +206,24 @@ async fn greet(target: &Target, sender: Sender) -> Result<(), DialError> {
         ))),
         ApiAnswer::Hello { .. } => Ok(()),
         _ => Err(DialError::other("unexpected response to the Hello request")),
+    }
+}
+
+/// Checks that the store runs 0.4.0 or later.
+///
+/// The Hello reply is the same in every release. So this sends the name of a request that came with 0.4.0, without its fields.
+/// Every store refuses that before it does any work, but only an older one says that it does not know the name.
+async fn check_release(sender: Sender) -> Result<(), DialError> {
+    let body = Full::new(framed(br#"{"removal":null}"#)).map_err(|never| match never {}).boxed_unsync();
+    let asked = tokio::time::timeout(HANDSHAKE_MAX, exchange(sender, recovery_window::OPERATION, body));
+    let answered = asked.await.map_err(|_| DialError::other("the store did not respond after the Hello request"))?;
+
+    // A node without a primary answers that it is unavailable. It closes the connection once it has one.
+    match answered.map_err(|broken| DialError::Other(broken.0))? {
+        Err(Error::Invalid(why)) if why.contains("unknown variant") || why.contains(UNKNOWN_OPERATION) => {
+            Err(DialError::Other(format!("the replicator refuses the store: {}", OldRelease::UNNAMED)))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -15,7 +15,7 @@ use storage_model::version::Origin;
 use storage_node::StoreNode;
 use storage_object::{NewObject, Objects, Versioning};
 use storage_services::config::Settings;
-use tokio::net::TcpSocket;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinHandle;
 
 const TRUST: &str = "test.example";
@@ -185,11 +185,68 @@ async fn a_lost_quorum_is_told_and_counted_by_what_was_asked() {
     assert_eq!(lost(), (1, 1));
 }
 
-#[test]
-fn an_older_store_is_recognized_by_its_response_to_an_unknown_operation() {
-    let released = "POST /v1/Provision is no operation of this store; it speaks version 1";
-    assert!(super::is_unknown_operation("Provision", &Error::Invalid(released.into())));
-    assert!(!super::is_unknown_operation("Provision", &Error::Invalid("invalid bucket policy".into())));
+/// Serves one connection as a store that answers Hello, and refuses everything else with `refusal`.
+async fn serve_refusing(listener: TcpListener, identity: Identity, refusal: &'static str) {
+    let tcp = listener.accept().await.unwrap().0;
+    let tls = tokio_rustls::TlsAcceptor::from(identity.configs().server).accept(tcp).await.unwrap();
+    let service = hyper::service::service_fn(move |request: hyper::Request<hyper::body::Incoming>| async move {
+        let is_hello = request.uri().path() == "/v1/Hello";
+        request.into_body().collect().await.unwrap();
+
+        let (status, message) = if is_hello {
+            (200, ApiReply::from(ApiAnswer::Hello { protocol: 1, origin: Origin::new("here") }).to_bytes())
+        } else {
+            (400, storage_api::message::error_to_bytes(&Error::Invalid(refusal.into())))
+        };
+        hyper::Response::builder()
+            .status(status)
+            .body(http_body_util::Full::new(storage_api::framing::framed(&message)))
+    });
+    let builder = hyper::server::conn::http2::Builder::new(hyper_util::rt::TokioExecutor::new());
+    _ = builder.serve_connection(hyper_util::rt::TokioIo::new(tls), service).await;
+}
+
+#[tokio::test]
+async fn a_store_before_0_4_0_is_refused() {
+    let served = Served::start().await;
+    let of_0_3_0 = "recovery: unknown variant `removal`, expected one of `history`, `entry` at line 1 column 10";
+    let of_0_2_0 = "POST /v1/recovery is no operation of this store; it speaks version 1";
+    for refusal in [of_0_3_0, of_0_2_0] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = listener.local_addr().unwrap().to_string();
+        let files = IdentityFiles::in_folder(&served.certificates.path().join("here/store"));
+        let serving = tokio::spawn(serve_refusing(listener, Identity::load(files).await.unwrap(), refusal));
+
+        let store = served.dial("here", |target| target.endpoint = endpoint).await;
+
+        let why = trouble(&store).await;
+        assert!(why.contains("refuses the store") && why.contains("upgrade it to 0.4.0 first"), "{why}");
+        serving.abort();
+    }
+}
+
+#[tokio::test]
+async fn a_store_refuses_only_a_replicator_that_names_a_release_before_0_4_0() {
+    use crate::commands::CommandQueue;
+    use storage_s3::admin::relay::Reply;
+    let served = Served::start().await;
+    for (status, body, is_refused) in [
+        (200, r#"{"release":"0.3.0+a5ebdd65","peers":{}}"#, true),
+        (200, r#"{"release":"0.4.0+f4218507","peers":{}}"#, false),
+        (503, r#"{"message":"this replicator is standing by"}"#, false),
+    ] {
+        let store = served.connect().await;
+        let command = within(store.next_command("first")).await.unwrap().unwrap();
+        assert_eq!((command.method.as_str(), command.path_and_query.as_str()), ("GET", "/software"));
+        store.send_reply(&command.id, Reply { status, body: body.into() }).await.unwrap();
+
+        let refusal = store.health().await.err().map(|error| error.to_string());
+        assert_eq!(
+            refusal.as_ref().map(|why| why.contains("upgrade it to 0.4.0 first")),
+            is_refused.then_some(true),
+            "{refusal:?}"
+        );
+    }
 }
 
 #[tokio::test]

@@ -160,10 +160,7 @@ impl Fetcher {
         let intake = site.outages.intake(&*site.comparer.store, &peer.site_id, bucket).await?;
         ensure!(intake == Intake::Take, "{name} has not delivered its late writes yet; see isthmus failover status");
         ensure!(!peer.suspend, "Peer {name} is suspended");
-        ensure!(
-            site.connection(name)?.returns_versions(),
-            "{name} does not support resync after data loss; upgrade it"
-        );
+        site.connection(name)?;
 
         let _turn = self.buckets.lock(bucket).await;
         let binding = site.members.binding(name, bucket).filter(|_| source.peer_bucket == *bucket);

@@ -4,7 +4,7 @@
 use super::ReadSources;
 use crate::outbound::peer_reads::body;
 use async_trait::async_trait;
-use isthmus_peer::client::{Connection, Transport};
+use isthmus_peer::client::Connection;
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -110,9 +110,9 @@ pub(crate) async fn while_answering<T>(
 ) -> Option<T> {
     tokio::pin!(read);
     loop {
-        let answered = Transport::of(connection).answered_reads();
+        let answered = connection.answered_reads();
         let result = timeout(silence_max, &mut read).await.ok();
-        if result.is_some() || Transport::of(connection).answered_reads() == answered {
+        if result.is_some() || connection.answered_reads() == answered {
             return result;
         }
     }

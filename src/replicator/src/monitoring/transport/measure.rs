@@ -3,7 +3,6 @@ use super::describe;
 use crate::outbound::connections::Connections;
 use crate::outbound::links::Links;
 use isthmus_peer::client::meter::{Bottleneck, TransportStats};
-use isthmus_peer::client::{PeerInfo, Transport};
 use isthmus_report::transport::{MEASURE_SECONDS_MAX, TransportLimit, TransportReport};
 use isthmus_routes::error::AdminError;
 use std::time::Duration;
@@ -34,18 +33,15 @@ pub(crate) async fn measure(
     let unknown = || AdminError::NotFound(format!("{name} is not a peer site; run `isthmus status` to list the peers"));
     let connection = connections.get(name).ok_or_else(unknown)?.connection();
     let connection = connection.ok_or_else(|| AdminError::Unavailable(format!("peer {name} is not connected")))?;
-    if !PeerInfo::of(&connection).supports_pools() {
-        return Err(AdminError::Conflict(format!("peer {name} does not support measurements; upgrade it")));
-    }
-    let replaced = Transport::of(&connection).begin_measurement();
+    let replaced = connection.begin_measurement();
     if seconds == 0 {
-        return Ok(describe(name, &connection, Transport::of(&connection).stats(), TransportLimit::Unknown));
+        return Ok(describe(name, &connection, connection.stats(), TransportLimit::Unknown));
     }
     let limits = links.limits.of_peer(name);
     let fill = async {
         loop {
             limits.pass(PADDING_BYTES as u64).await;
-            if let Err(error) = Transport::of(&connection).send_padding(PADDING_BYTES).await {
+            if let Err(error) = connection.send_padding(PADDING_BYTES).await {
                 return AdminError::Unavailable(error.to_string());
             }
         }
@@ -56,9 +52,9 @@ pub(crate) async fn measure(
     let observe = async {
         let half = Duration::from_secs(seconds) / 2;
         sleep(half).await;
-        let (totals, busy_before, since) = (Transport::of(&connection).stats().totals, busy(), Instant::now());
+        let (totals, busy_before, since) = (connection.stats().totals, busy(), Instant::now());
         sleep(half).await;
-        let stats = TransportStats { earlier: Some((totals, since.elapsed())), ..Transport::of(&connection).stats() };
+        let stats = TransportStats { earlier: Some((totals, since.elapsed())), ..connection.stats() };
         (stats, busy().saturating_sub(busy_before).div_duration_f64(since.elapsed()))
     };
     let (stats, busy_threads) = tokio::select! {

@@ -3,7 +3,7 @@ use super::{Coordination, OptionLink};
 use anyhow::{anyhow, bail};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use isthmus_peer::client::{self, Connection};
+use isthmus_peer::client::Connection;
 use isthmus_peer::frame::reconcile::Answer;
 use isthmus_peer::frame::roles::RoleNews;
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,7 +77,6 @@ impl Coordination {
         let asked_at = Instant::now();
         let views = match connection.exchange_roles(news).await {
             Ok(Answer::Roles(views)) if views.len() == asked.len() => views,
-            Err(client::Error::NoDecidingSite) => vec![None; asked.len()],
             Ok(Answer::Refused(why) | Answer::Unavailable(why)) => bail!("peer {peer}: {why}"),
             Ok(_) => bail!("peer {peer} gave an unexpected answer"),
             Err(error) => bail!("peer {peer}: {error}"),

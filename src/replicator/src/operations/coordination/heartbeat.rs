@@ -48,9 +48,8 @@ impl Coordination {
         let request = Request::Report { links: links.iter().filter_map(state).collect() };
         let status = match timeout(STORE_TIMEOUT, self.store.coordinate(request, None)).await {
             Ok(Ok((Reply::Status(status), _))) => status,
-            Ok(Ok(_) | Err(Error::Invalid(_))) => {
-                *self.known.lock() = Known::StoreTooOld;
-                return worker::postpone("until the store is upgraded");
+            Ok(Ok(_)) => {
+                return worker::fail("Cannot report the state of the links to the store.", "unexpected response");
             }
             Ok(Err(error)) => return worker::fail("Cannot report the state of the links to the store.", error),
             Err(error) => return worker::fail("Cannot report the state of the links to the store.", error),
@@ -72,9 +71,7 @@ impl Coordination {
         let route = watch.route.borrow().clone().filter(|route| route.claim.is_held())?;
         let report = self.links.report(&link.name).filter(LinkReport::is_pushed_here)?;
         let report = for_generation(aged_to(report, self.clock.now_millis()), link.view.rule.generation);
-        // An older peer does not accept the removal of a delete marker, and the link skips it.
-        let is_supported = self.connection(link).is_none_or(|connection| connection.undeletes());
-        let is_connected = watch.far_end.borrow().is_some() && is_supported;
+        let is_connected = watch.far_end.borrow().is_some();
         let is_complete = !link.has_deciding_site() || self.refill.is_complete_for(&link.view.peer.site_id());
         if is_connected && is_complete {
             let passed = barriers.next.take_if(|(barrier, received_at)| has_passed(&report, barrier, *received_at));

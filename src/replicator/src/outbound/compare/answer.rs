@@ -7,7 +7,7 @@ use isthmus_backend::external::Depth;
 use isthmus_backend::{Error, Store};
 use isthmus_link::project::{Projection, has_all_origins};
 use isthmus_link::reconcile::{Digest, Item, KeyRange, RangeQuestion};
-use isthmus_peer::frame::reconcile::{Answer, ITEMS_MAX, Question, wants_scan};
+use isthmus_peer::frame::reconcile::{Answer, ITEMS_MAX, Question};
 use isthmus_rule::allow::{Facts, Refusal, may};
 use isthmus_rule::{Grant, PeerDoc};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub async fn answer(store: Arc<dyn Store>, own_site: &str, peer: Option<PeerDoc>
         Ok(project) => project,
         Err(refused) => return refused,
     };
-    if let Some(external) = store.external().filter(|_| wants_scan(&question))
+    if let Some(external) = store.external().filter(|_| question.wants_scan())
         && let Err(error) = external.scan(&question.bucket, Depth::Listing).await
     {
         return Answer::Unavailable(error.to_string());

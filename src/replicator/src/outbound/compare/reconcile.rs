@@ -19,7 +19,7 @@ use isthmus_link::project::Projection;
 use isthmus_link::reconcile::{Descent, Difference, Findings, Item, KeyRange, Misfit, RangeQuestion};
 use isthmus_peer::client;
 use isthmus_peer::frame::content::{Content, ContentAsk};
-use isthmus_peer::frame::reconcile::{Answer, Question, after_scan};
+use isthmus_peer::frame::reconcile::{Answer, Question};
 use items::{ItemReader, Project};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -298,7 +298,7 @@ impl Sides {
         let once = || async {
             let destination = self.line.borrow().clone().ok_or(Error::PeerDown)?;
             let FarEnd::Site(connection) = destination else { return Ok(Answer::Digests(Vec::new())) };
-            let asking = connection.ask(after_scan(self.question(RangeQuestion::Digests(Vec::new()))));
+            let asking = connection.ask(self.question(RangeQuestion::Digests(Vec::new())).after_scan());
             let answered = tokio::time::timeout(SCAN_MAX, asking).await;
             Ok(answered.map_err(|_| Error::NoAnswer("the scan of its store did not finish".into()))??.0)
         };

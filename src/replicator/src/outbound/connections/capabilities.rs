@@ -1,7 +1,6 @@
 //! Remembers in the journal what a peer's store cannot do, because a forced failover must know that while the peer is down.
 use crate::outbound::send::far_end::{Far, FarEnd};
 use isthmus_journal::{Error, Journal};
-use isthmus_peer::client::PeerInfo;
 use isthmus_report::capability::Capability;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +24,7 @@ async fn remember(subject: &str, far: &mut Far, journal: &dyn Journal, lacks: &L
     loop {
         let saved = lacks.borrow().clone();
         let heard = match &*far.borrow_and_update() {
-            Some(FarEnd::Site(connection)) => PeerInfo::of(connection).store_lacks(),
+            Some(FarEnd::Site(connection)) => connection.store_lacks(),
             _ => saved.clone(),
         };
         if heard != saved {

@@ -14,7 +14,6 @@ use isthmus_backend::recovery_window::{RecoverableData, Setting};
 use isthmus_link::order::{Disorder, Mode, OrderState, PollAnswer};
 use isthmus_link::{Event, SkipCause};
 use isthmus_peer::channel::{CallError, poll_publication};
-use isthmus_peer::client::PeerInfo;
 use isthmus_peer::ordered::{Poll, Progress, Refusal};
 use isthmus_report::LinkReport;
 use std::sync::atomic::Ordering::Relaxed;
@@ -154,7 +153,7 @@ impl RunningLink<'_> {
     pub(super) fn connection_event(&mut self) -> Event {
         match &*self.far_end.borrow_and_update() {
             None => Event::PeerDown,
-            Some(FarEnd::Site(connection)) if PeerInfo::of(connection).publishes() => Event::PeerUp(Mode::Staged),
+            Some(FarEnd::Site(connection)) if connection.publishes() => Event::PeerUp(Mode::Staged),
             Some(_) => Event::PeerUp(Mode::Serial),
         }
     }

@@ -134,7 +134,7 @@ impl RunningLink<'_> {
 
             // A staged version is confirmed to the waiting client only once it is published.
             if is_synchronous && placement.is_none() {
-                Box::pin(receipt::report(&route, &settings, &destination, &change.version, &pushed)).await;
+                Box::pin(receipt::report(&route, &settings, &change.version, &pushed)).await;
             }
             landed(id, pushed, Some(Op::of(&change.version)), attempt)
         }));
@@ -156,7 +156,7 @@ impl RunningLink<'_> {
                 };
                 let pushed = destination.push_current(&route, &settings, &version, traceparent).await;
                 if is_synchronous {
-                    Box::pin(receipt::report(&route, &settings, &destination, &version, &pushed)).await;
+                    Box::pin(receipt::report(&route, &settings, &version, &pushed)).await;
                 }
                 (pushed, Some(Op::of(&version)))
             };
@@ -172,10 +172,10 @@ impl RunningLink<'_> {
         self.count_done(outcome, pending_since, bytes);
 
         if self.view.rule.synchronous.is_some()
-            && let (route, settings, Some(destination)) = self.push_context()
+            && let (route, settings, Some(_)) = self.push_context()
         {
             self.order.requests.push(Box::pin(async move {
-                receipt::report(&route, &settings, &destination, &version, &Pushed::Done(outcome)).await;
+                receipt::report(&route, &settings, &version, &Pushed::Done(outcome)).await;
                 OrderInput::ReceiptSent
             }));
         }

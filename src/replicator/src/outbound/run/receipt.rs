@@ -1,16 +1,14 @@
 //! Tells the local store that a change has reached the destination of a synchronous rule, so that the store can answer the
 //! client that waits for it.
-use crate::outbound::send::far_end::FarEnd;
-use crate::outbound::send::push::{Pushed, Route, is_too_old_for};
+use crate::outbound::send::push::{Pushed, Route};
 use crate::state::destinations;
 use isthmus_link::{Settings, includes, to_send};
 use storage_model::version::Version;
 use storage_object::coordination::{Receipt, Request};
 
 /// Reports a change if `pushed` shows that the destination has it. After an error, a later heartbeat confirms the change.
-pub(super) async fn report(route: &Route, settings: &Settings, far_end: &FarEnd, version: &Version, pushed: &Pushed) {
-    let was_skipped = matches!(far_end, FarEnd::Site(connection) if is_too_old_for(connection, settings, version));
-    if !matches!(pushed, Pushed::Done(_)) || was_skipped || !includes(settings, version) {
+pub(super) async fn report(route: &Route, settings: &Settings, version: &Version, pushed: &Pushed) {
+    if !matches!(pushed, Pushed::Done(_)) || !includes(settings, version) {
         return;
     }
     let Some(mut sent) = to_send(settings, version) else { return };

@@ -4,7 +4,7 @@
 use super::far_end::{Far, FarEnd};
 use async_trait::async_trait;
 use isthmus_journal::Journal;
-use isthmus_peer::client::{Connection, Dial, DialError, Error, PeerInfo, Target};
+use isthmus_peer::client::{Connection, Dial, DialError, Target};
 use isthmus_peer::endpoints;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ impl AnyNode {
         loop {
             let end = far.borrow_and_update().clone();
             if let Some(FarEnd::Site(connection)) = end
-                && let Ok(announced) = PeerInfo::of(&connection).node_endpoints().await
+                && let Ok(announced) = connection.node_endpoints().await
             {
                 self.announced.lock().clone_from(&announced);
                 let state =
@@ -54,19 +54,9 @@ impl AnyNode {
 
 #[async_trait]
 impl Dial for AnyNode {
-    async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error> {
-        self.dial_with_cause(target, identity, tasks).await.map_err(|failed| failed.error)
-    }
-
-    async fn dial_with_cause(
-        &self,
-        target: &Target,
-        identity: &Identity,
-        tasks: &TaskTracker,
-    ) -> Result<Connection, DialError> {
-        let dial = |endpoint| async move {
-            self.inner.dial_with_cause(&Target { endpoint, ..target.clone() }, identity, tasks).await
-        };
+    async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, DialError> {
+        let dial =
+            |endpoint| async move { self.inner.dial(&Target { endpoint, ..target.clone() }, identity, tasks).await };
         // They are read late, because the first attempt may begin before the journal has answered.
         let others =
             (1..).map_while(|at| endpoints::in_order(&target.endpoint, self.announced.lock().clone()).get(at).cloned());

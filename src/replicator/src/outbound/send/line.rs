@@ -3,7 +3,7 @@
 //! uses the newest ones.
 use super::far_end::FarEnd;
 use backon::{BackoffBuilder, ExponentialBuilder};
-use isthmus_peer::client::{Dial, DialError, PeerInfo, Target, Transport, with_limited_pool};
+use isthmus_peer::client::{Dial, DialError, Target};
 use isthmus_peer::connection::HANDSHAKE_MAX;
 use isthmus_report::cause::{Failure, PeerCause};
 use isthmus_rule::refs::{is_about_revocation_list, unusable};
@@ -101,28 +101,27 @@ async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
         let began = Instant::now();
         let dialled = tokio::select! {
             () = stop.cancelled() => break,
-            dialled = line.dial.dial_with_cause(target, identity, tasks) => dialled,
+            dialled = line.dial.dial(target, identity, tasks) => dialled,
         };
         match dialled {
             Ok(connection) => {
                 pauses = backoff();
-                let connection =
-                    Arc::new(with_limited_pool(connection, limit, target.clone(), identity.clone(), tasks.clone()));
+                let connection = Arc::new(connection.with_pool(limit, target.clone(), identity.clone(), tasks.clone()));
                 trouble.send_replace(None);
                 // Once this task is stopped, `standing` may already hold the connection of its successor.
                 let own = Some(FarEnd::Site(connection.clone()));
                 standing.send_if_modified(|shown| (!stop.is_cancelled()).then(|| *shown = own).is_some());
-                tracing::info!(peer, endpoint = PeerInfo::of(&connection).endpoint(), "Connected.");
+                tracing::info!(peer, endpoint = connection.endpoint(), "Connected.");
                 let ended = stop.run_until_cancelled(connection.closed()).await;
                 let is_own = |shown: &mut FarEnd| matches!(shown, FarEnd::Site(it) if Arc::ptr_eq(it, &connection));
                 standing.send_if_modified(|shown| shown.take_if(is_own).is_some());
                 let Some(ended) = ended else { break };
-                peak = Transport::of(&connection).peak_connections();
+                peak = connection.peak_connections();
                 ended_at.send_replace(Some(Instant::now()));
-                if PeerInfo::of(&connection).ended_as_announced() {
-                    tracing::info!(peer, endpoint = PeerInfo::of(&connection).endpoint(), reason = %ended, "The connection to the peer closed as planned; reconnecting.");
+                if connection.ended_as_announced() {
+                    tracing::info!(peer, endpoint = connection.endpoint(), reason = %ended, "The connection to the peer closed as planned; reconnecting.");
                 } else {
-                    tracing::warn!(peer, endpoint = PeerInfo::of(&connection).endpoint(), reason = %ended, "The connection to the peer closed; reconnecting.");
+                    tracing::warn!(peer, endpoint = connection.endpoint(), reason = %ended, "The connection to the peer closed; reconnecting.");
                 }
                 // If the cause lasts, the next attempt to connect names it.
                 publish(line, Failure::new(PeerCause::Unreachable, ended));

@@ -16,7 +16,7 @@ use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, Body, Cursor, FeedBatch, Store, compat};
 use isthmus_journal::LinkId;
 use isthmus_link::{Failure, Holdback, Outcome, Reason, Scope, Settings, Why, to_send};
-use isthmus_peer::client::{Connection, Error, Transport};
+use isthmus_peer::client::{Connection, Error};
 use isthmus_peer::connection::INLINE_BYTES_MAX;
 use isthmus_peer::{Ack, Outgoing, Portion};
 use isthmus_report::cause::DestinationCause;
@@ -187,17 +187,6 @@ impl Route {
     ) -> Pushed {
         let live_id = version.is_live().then(|| source_id(version));
         let Some(mut version) = to_send(settings, version) else { return Pushed::Done(Outcome::Superseded) };
-        // An older peer would refuse it, and enough refused versions stop the link. The continuous comparison sends it once
-        // the peer is upgraded.
-        if is_too_old_for(connection, settings, &version) {
-            return Pushed::Done(Outcome::Superseded);
-        }
-        let is_encrypted = version.birth.as_ref().is_some_and(|birth| birth.encryption.is_some());
-        if is_encrypted && !connection.encrypts() {
-            let message =
-                "the version must be encrypted, but the peer's isthmus release cannot encrypt; upgrade the peer";
-            return Pushed::Failed(Failure::Retryable(DestinationCause::CannotEncrypt.why(message)));
-        }
         let is_permanent_delete = settings.version_deletes && version.purged().is_some();
         if let Some(clearance) = self.limits.clearance.as_ref().filter(|_| is_permanent_delete)
             && !Box::pin(clearance.wait_to_delete(&self.id)).await
@@ -249,7 +238,7 @@ impl Route {
         let _flight = self.limits.take_off().await;
         if has_bytes {
             let permit = self.limits.open_reads.admit(size, passage.priority).await;
-            let _reading = Transport::of(connection).reading();
+            let _reading = connection.reading();
             let live = self.source.read_version(&self.bucket, &version.key, version.id);
             match self.live_or_kept(&version, 0..size, live).await {
                 Ok(bytes) => body = Some(with_permit(bytes, permit)),
@@ -280,10 +269,7 @@ impl Route {
             self.limits.pass(HEAD_BYTES + size).await;
         }
         let outgoing = Outgoing { body, traceparent, ..self.outgoing(version, settings.forward_all) };
-        Transport::of(connection)
-            .push_in(outgoing, passage.slot(), passage.priority)
-            .await
-            .map_or_else(push_error, push_result)
+        connection.push_in(outgoing, passage.slot(), passage.priority).await.map_or_else(push_error, push_result)
     }
 
     /// Reads a range of a version with `live`, or from what the store has kept for a link in commit order.
@@ -311,7 +297,7 @@ impl Route {
     }
 
     /// Sends a version, or one of its chunks, without its data, and refunds `bytes` to the link. Returns `None` instead if the
-    /// peer asks for the data, as an earlier release always does for a copy.
+    /// peer asks for the data.
     async fn send_without_data(
         &self,
         connection: &Connection,
@@ -320,7 +306,7 @@ impl Route {
         passage: Passage,
     ) -> Option<Result<Ack, Error>> {
         self.limits.pass(HEAD_BYTES).await;
-        let answered = Transport::of(connection).push_in(outgoing, passage.slot(), passage.priority).await;
+        let answered = connection.push_in(outgoing, passage.slot(), passage.priority).await;
         if matches!(answered, Ok(Ack::NeedsBody)) {
             return None;
         }
@@ -343,11 +329,6 @@ impl Route {
             relayed,
         }
     }
-}
-
-/// Whether the change removes a delete marker and the peer's release is too old to accept that.
-pub(crate) fn is_too_old_for(connection: &Connection, settings: &Settings, version: &Version) -> bool {
-    version.purged().is_some() && !settings.version_deletes && !connection.undeletes()
 }
 
 /// Converts the error of a transfer that got no acknowledgement into its result.

@@ -1,7 +1,7 @@
 //! [`CurrentPrimary`]: asks whichever node is the primary for the allowance of a limited transfer.
 use crate::front::{Front, RETRY_PAUSE, ROUTE_WAIT_MAX};
+use crate::net;
 use crate::net::orders::Subject;
-use crate::net::{self, ORDERS_PROTOCOL};
 use crate::route::Route;
 use crate::shared::Shared;
 use async_trait::async_trait;
@@ -36,9 +36,6 @@ impl CurrentPrimary {
             Route::To(node) => node,
             Route::Wait => return None,
         };
-        if !self.shared.speaks(node, ORDERS_PROTOCOL) {
-            return None;
-        }
 
         let mut socket = self.shared.begin_exchange(node, &Subject::Allowance(request.clone())).await.ok()?;
         let allowance = tokio::select! {

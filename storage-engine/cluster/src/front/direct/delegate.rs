@@ -2,7 +2,7 @@
 use crate::front::Front;
 use crate::front::forward::Origin;
 use crate::net::orders::Subject;
-use crate::net::{self, ORDERS_PROTOCOL, Purpose, Socket};
+use crate::net::{self, Socket};
 use crate::primary::Primary;
 use crate::shared::Shared;
 use async_trait::async_trait;
@@ -94,8 +94,6 @@ struct Delegate {
     node: usize,
     ticket: u64,
     secret: Option<String>,
-    /// Whether the node speaks [`ORDERS_PROTOCOL`]. What only such a node can do is never ordered on a connection of version 1.
-    takes_orders: bool,
     /// The user and the bucket of the request, if a bandwidth limit applies to it.
     limited: Mutex<Option<[Option<String>; 2]>>,
     progress: Mutex<Progress>,
@@ -117,9 +115,6 @@ enum Progress {
 
 impl Delegate {
     async fn connect(&self) -> Option<Socket> {
-        if !self.takes_orders {
-            return self.shared.dial_while_up(self.node, Purpose::Transfer(self.ticket)).await.ok();
-        }
         let subject = Subject::Transfer { ticket: self.ticket, limited: self.limited.lock().clone() };
         self.shared.begin_exchange(self.node, &subject).await.ok()
     }
@@ -146,13 +141,13 @@ impl BodyDelegate for Delegate {
         ) {
             return false;
         }
-        let (shared, node, is_reusable) = (self.shared.clone(), self.node, self.takes_orders);
+        let (shared, node) = (self.shared.clone(), self.node);
         tokio::spawn(async move {
             let faults = tokio::select! {
                 faults = net::receive(&mut socket) => faults,
                 () = shared.until_down(node) => return,
             };
-            if is_reusable && faults.is_ok() {
+            if faults.is_ok() {
                 shared.idle_connections.keep(node, socket);
             }
             lease.finish(faults.unwrap_or_default());
@@ -169,7 +164,7 @@ impl BodyDelegate for Delegate {
             *self.progress.lock() = Progress::Interrupted;
             return Some(Err(Error::Unavailable("the primary node is handing over".into())));
         };
-        if self.takes_orders && matches!(outcome, Ok(Outcome::Declined | Outcome::Written(_) | Outcome::Failed(_))) {
+        if matches!(outcome, Ok(Outcome::Declined | Outcome::Written(_) | Outcome::Failed(_))) {
             self.shared.idle_connections.keep(self.node, socket);
         }
 
@@ -187,13 +182,8 @@ impl BodyDelegate for Delegate {
         }
     }
 
-    fn takes_small_shards(&self) -> bool {
-        self.takes_orders
-    }
-
-    fn keep_to_limits(&self, user: Option<&str>, bucket: Option<&str>) -> bool {
+    fn keep_to_limits(&self, user: Option<&str>, bucket: Option<&str>) {
         *self.limited.lock() = Some([user, bucket].map(|name| name.map(str::to_owned)));
-        self.takes_orders
     }
 }
 
@@ -215,7 +205,6 @@ impl Front {
             node,
             ticket,
             secret,
-            takes_orders: self.shared.speaks(node, ORDERS_PROTOCOL),
             limited: Mutex::default(),
             progress: Mutex::new(Progress::Nothing),
             admission: Mutex::new(admission),

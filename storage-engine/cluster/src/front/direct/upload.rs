@@ -7,7 +7,6 @@ use super::delegate::{Failure, Order, Outcome, REPEAT};
 use super::orders::Ordered;
 use crate::front::Front;
 use crate::front::forward::{Forwarded, Origin, SharedBody, Upstream};
-use crate::net::ORDERS_PROTOCOL;
 use crate::route::Route;
 use futures::future::FusedFuture;
 use futures::{FutureExt, stream};
@@ -98,9 +97,8 @@ impl Front {
         };
         let phase = Mutex::new(Phase::Offered);
         let (note_taken, taken) = oneshot::channel();
-        let taken = self.shared.speaks(upstream.node, ORDERS_PROTOCOL).then_some(taken);
         let mut transfer = async { self.store(delivered.await.ok()?, upload, &phase, note_taken).await }.boxed().fuse();
-        let mut sending = self.forwarder.send(upstream, head, body, origin, taken).boxed();
+        let mut sending = self.forwarder.send(upstream, head, body, origin, Some(taken)).boxed();
         let response = tokio::select! {
             response = &mut sending => response,
             _ = &mut transfer => if *phase.lock() == Phase::Withdrawn { return None } else { sending.await },

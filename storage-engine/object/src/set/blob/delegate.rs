@@ -35,16 +35,8 @@ pub trait BodyDelegate: Send + Sync + 'static {
     /// Asks the node to store the body of the request. Returns `None` if it declines.
     async fn write(&self, order: WriteOrder) -> Option<Result<WrittenBody, Error>>;
 
-    /// Returns whether the node sends ranges from 1 MiB, and writes shard files of any size. Otherwise it only gets bodies above
-    /// [`DIRECT_BYTES_MIN`], and no upload whose shards are small enough for the commit log.
-    fn takes_small_shards(&self) -> bool {
-        false
-    }
-
-    /// Makes the transfer obey the bandwidth limits of a user and a bucket. Returns `false` if the node cannot do that.
-    fn keep_to_limits(&self, _user: Option<&str>, _bucket: Option<&str>) -> bool {
-        false
-    }
+    /// Makes the transfer obey the bandwidth limits of a user and a bucket.
+    fn keep_to_limits(&self, user: Option<&str>, bucket: Option<&str>);
 }
 
 /// What a node needs to read a byte range of a version.
@@ -127,10 +119,11 @@ pub fn note_upload() {
     _ = DELEGATE.try_with(|(_, is_upload)| is_upload.set(true));
 }
 
-/// Notes that bandwidth limits apply to this request. If the delegate cannot enforce them, the primary transfers the
-/// body itself.
+/// Notes that bandwidth limits apply to this request.
 pub fn note_limits(user: Option<&str>, bucket: Option<&str>) {
-    _ = DELEGATE.try_with(|(delegate, _)| delegate.borrow_mut().take_if(|node| !node.keep_to_limits(user, bucket)));
+    if let Some(delegate) = delegate() {
+        delegate.keep_to_limits(user, bucket);
+    }
 }
 
 fn delegate() -> Option<Arc<dyn BodyDelegate>> {
@@ -147,10 +140,9 @@ impl Blobs<'_> {
     ) -> bool {
         let Some(delegate) = delegate() else { return false };
         let size_bytes = range.end - range.start;
-        let is_taken = size_bytes > DIRECT_BYTES_MIN || delegate.takes_small_shards();
         // The order holds the record in hexadecimal, which can be larger than the range if there are thousands of parts.
         let saves_traffic = 2 * (record.bytes().len() as u64) < size_bytes;
-        if !is_taken || !saves_traffic {
+        if !saves_traffic {
             return false;
         }
 
@@ -200,9 +192,7 @@ impl Blobs<'_> {
         self.set.nodes.as_ref()?;
         let size_bytes = expect.size_bytes?;
         let delegate = delegate()?;
-        // A node that does not take small shards would keep them in memory for a record, and so lose them.
-        let gets_files = needs_files(size_bytes, self.set.quorum.k)
-            || (size_bytes > DIRECT_BYTES_MIN && delegate.takes_small_shards());
+        let gets_files = needs_files(size_bytes, self.set.quorum.k) || size_bytes > DIRECT_BYTES_MIN;
         if !gets_files {
             return None;
         }

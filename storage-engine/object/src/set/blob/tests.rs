@@ -352,6 +352,7 @@ impl delegate::BodyDelegate for Follower {
         self.0.lock().push(store.shelves.iter().filter(|shelf| !*shelf.skips_cache.lock()).count());
         Some(stored.map(Into::into))
     }
+    fn keep_to_limits(&self, _: Option<&str>, _: Option<&str>) {}
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Repairs a difference by sending the version again, under the link's lease. The side that the link reads is never modified.
 use super::Comparison;
 use crate::outbound::send::far_end::FarEnd;
-use crate::outbound::send::push::{Pushed, is_too_old_for};
+use crate::outbound::send::push::Pushed;
 use isthmus_link::{Failure, Outcome};
 use storage_model::version::{Version, VersionId};
 
@@ -28,8 +28,6 @@ pub(super) enum ResendError {
     Unpublished,
     #[error("another replicator owns the link")]
     Fenced,
-    #[error("the peer runs an older version that cannot remove delete markers; upgrade it")]
-    PeerTooOld,
     #[error("the version's timestamp is ahead of the peer's clock")]
     ClockAhead,
     #[error("{0}")]
@@ -49,9 +47,6 @@ impl Comparison {
             Ok(version) => version,
             Err(pushed) => return outcome(pushed),
         };
-        if matches!(&destination, FarEnd::Site(peer) if is_too_old_for(peer, &self.settings, &version)) {
-            return Err(ResendError::PeerTooOld);
-        }
         if !self.is_published(Some(&version)).await {
             return Err(ResendError::Unpublished);
         }

@@ -9,7 +9,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 use futures::{StreamExt, stream};
 use isthmus_backend::{self as store, Body, PieceLayout, Pieces};
 use isthmus_link::Settings;
-use isthmus_peer::client::{Connection, Error, Priority, Transport};
+use isthmus_peer::client::{Connection, Error, Priority};
 use isthmus_peer::{Ack, Outgoing, Portion};
 use std::collections::BTreeSet;
 use std::io;
@@ -74,12 +74,12 @@ impl ChunkedPush<'_> {
         };
         self.route.limits.pass(super::HEAD_BYTES).await;
         let present: BTreeSet<u32> =
-            match Transport::of(self.connection).push_in(assemble(), self.passage.slot(), Priority::Urgent).await {
+            match self.connection.push_in(assemble(), self.passage.slot(), Priority::Urgent).await {
                 Ok(Ack::NeedsPieces { held }) => held.into_iter().collect(),
                 other => return other.map_or_else(push_error, push_result),
             };
         let missing = (0..self.layout.count()).filter(|number| !present.contains(number));
-        let at_once = if Transport::of(self.connection).is_distant() { DISTANT_AT_ONCE } else { AT_ONCE };
+        let at_once = if self.connection.is_distant() { DISTANT_AT_ONCE } else { AT_ONCE };
         let mut sent = stream::iter(missing)
             .map(|number| self.push_chunk(version, turn, number, settings))
             .buffer_unordered(at_once);
@@ -89,7 +89,7 @@ impl ChunkedPush<'_> {
                 other => return other.map_or_else(|failed| failed, push_result),
             }
         }
-        let assembled = Transport::of(self.connection).push_in(assemble(), self.passage.slot(), Priority::Urgent).await;
+        let assembled = self.connection.push_in(assemble(), self.passage.slot(), Priority::Urgent).await;
         assembled.map_or_else(push_error, push_result)
     }
 
@@ -104,7 +104,7 @@ impl ChunkedPush<'_> {
         let next = self.next_chunk.lock().await;
         let of_link = self.route.limits.open_reads.admit(PIECE_BYTES, self.passage.priority).await;
         drop(next);
-        let of_peer = Transport::of(self.connection).owned_chunk_turn().await.map_err(push_error)?;
+        let of_peer = self.connection.chunk_turn().await.map_err(push_error)?;
         let (body, crc64nvme) =
             self.read(version, number).await.map_err(|e| match e.get_ref().and_then(|cause| cause.downcast_ref()) {
                 Some(store::Error::NoSuchVersion | store::Error::NoSuchKey) if settings.commit_order => {
@@ -129,13 +129,13 @@ impl ChunkedPush<'_> {
         }
         let body = Some(self.route.limits.pace(with_permit(body, (of_link, of_peer))));
         let outgoing = Outgoing { body, portion, ..self.route.outgoing(slim, relayed) };
-        Transport::of(self.connection).push_with(outgoing, self.passage.priority).await.map_err(push_error)
+        self.connection.push_in(outgoing, None, self.passage.priority).await.map_err(push_error)
     }
 
     /// Reads a piece and its checksum, which must be sent first. The bytes read for the checksum are kept and sent.
     /// Only a piece larger than [`PIECE_BYTES`], of a version above 78 GiB, is read a second time instead.
     async fn read(&self, version: &Version, number: u32) -> Result<(Body, u64), io::Error> {
-        let _reading = Transport::of(self.connection).reading();
+        let _reading = self.connection.reading();
         let range = self.layout.range(number).expect("the chunk number is within the layout");
         let (size, mut read) = (range.end - range.start, 0);
         let (mut chunks, mut crc) = (Vec::new(), Digest::new(CrcAlgorithm::Crc64Nvme));
