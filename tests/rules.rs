@@ -43,7 +43,7 @@ struct Gate {
     inner: Arc<SiteReceiver>,
     heard: AtomicUsize,
     open: watch::Sender<bool>,
-    /// Whether it stages changes, unlike an earlier release.
+    /// Whether it stages changes, unlike a site on an external store.
     stages: AtomicBool,
     /// The key that it does not take.
     blocked: parking_lot::Mutex<&'static str>,

@@ -1,7 +1,7 @@
 //! The status commands tell a section that they could not read from an empty one.
 use crate::harness::{async_command, text};
 use axum::http::StatusCode;
-use axum::routing::{get, post};
+use axum::routing::get;
 use isthmus_report::{PeerReport, SiteReport, StoreReport};
 
 /// Returns the output for a site that answers every request but those for its health and migrations with this status.
@@ -50,19 +50,4 @@ async fn other_commands_name_the_details_that_they_cannot_read() {
     assert!(json.contains("\"network and backlog: no answer"), "{json}");
     let json = run(StatusCode::SERVICE_UNAVAILABLE, "migrate status -o json").await;
     assert!(json.contains("\"external requests: no answer"), "{json}");
-}
-
-#[tokio::test]
-async fn an_ordering_that_an_older_process_ignores_is_not_reported_as_set() {
-    let dir = tempfile::tempdir().expect("make a directory");
-    let socket = dir.path().join("admin.sock");
-    let listener = tokio::net::UnixListener::bind(&socket).expect("bind the socket");
-    let rules = r#"[{"kind": "ReplicationRule", "name": "logs", "place": "logs.yaml", "yaml": "spec: {}"}]"#;
-    let routes = axum::Router::new().route("/rules/settings", post(r#""logs.yaml""#)).route("/resources", get(rules));
-    tokio::spawn(async { axum::serve(listener, routes).await });
-    for (ordering, code, said) in [("commit-order", 64, "ignores --ordering"), ("none", 0, "changed in logs.yaml")] {
-        let arguments = ["rule", "set", "logs", "--ordering", ordering, "--socket"];
-        let output = async_command().args(arguments).arg(&socket).output().await.expect("run the command");
-        assert!(output.status.code() == Some(code) && text(&output).contains(said), "{output:?}");
-    }
 }

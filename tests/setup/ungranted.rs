@@ -89,14 +89,13 @@ fn kind(question: &Question) -> usize {
         Question::SendBack { .. } => 1,
         Question::Describe { .. } => 2,
         Question::Compare { .. } => 3,
-        Question::Users => 4,
         Question::Leave => 5,
         Question::Join { .. } => 6,
         Question::Ring { .. } => 7,
-        Question::Manager { .. } => 8,
+        Question::Manager { .. } => 4,
     }
 }
-const QUESTION_KINDS: usize = 9;
+const QUESTION_KINDS: usize = 8;
 
 fn hello() -> Message {
     Message::Hello(Hello { versions: (PROTOCOL_VERSION, PROTOCOL_VERSION), site: "ams".into(), ..Hello::default() })
@@ -205,14 +204,14 @@ fn frames(bucket: &str) -> Vec<Message> {
     [puts(bucket), reads(bucket), live_drill(bucket), steps.into(), others].concat()
 }
 
-/// Questions about a bucket, as earlier versions ask them and with everything that a command can ask for.
+/// Questions about a bucket, with the default options and with everything that a command can ask for.
 fn bucket_questions(bucket: &str) -> Vec<Question> {
     let terms = Terms { send: true, receive: true, version_deletes: true, copy: Copyable::ALL.into() };
     let (texts, digests) = ([(Copyable::Tags, "a=b".into())].into(), [("tags".into(), "x".into())].into());
     let proposal = Proposal { terms, settings: BucketSettings { texts, digests, ..BucketSettings::default() } };
     let mut all = vec![Question::Describe { bucket: bucket.into() }];
     all.push(Question::Manager { bucket: bucket.into(), terms: proposal.terms.clone() });
-    for proposal in [None, Some(Proposal::default()), Some(proposal)] {
+    for proposal in [Proposal::default(), proposal] {
         all.push(Question::Offer { bucket: bucket.into(), object_lock: false, proposal: proposal.clone() });
         all.push(Question::SendBack { bucket: bucket.into(), proposal });
     }
@@ -225,7 +224,6 @@ fn other_questions() -> Vec<Question> {
     let me = Introduction { site: "ams".into(), endpoint: text(), server_name: text(), identity: text(), ca: text() };
     vec![
         Question::Compare { salt: text(), fingerprints },
-        Question::Users,
         Question::Leave,
         Question::Join { proof: Vec::new(), me, clock_millis: 0 },
         Question::Ring { proof: Vec::new() },
@@ -346,22 +344,4 @@ async fn a_peer_without_a_grant_can_neither_read_nor_change_anything() {
         assert_eq!(caller.send(step.clone(), true).await.0, Outcome::Refused, "{step:?}");
     }
     assert_eq!((state().await, pair.manifests()), (before, manifests));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_earlier_version_may_have_a_new_bucket_sent_back_but_no_existing_one() {
-    let pair = Pair::start().await;
-    let caller = Caller::of(&pair).await;
-    pair.fra.s3.create_bucket().bucket(BUCKET).send().await.unwrap();
-    let parsed = |json| serde_json::from_value::<Question>(json).unwrap();
-    let offer = |bucket| parsed(serde_json::json!({"offer": {"bucket": bucket, "object_lock": false}}));
-    let send_back = |bucket| parsed(serde_json::json!({"send_back": {"bucket": bucket}}));
-    for (question, file) in [(offer("new"), "bucket new"), (send_back("new"), "new-to-ams.yaml")] {
-        let reply = caller.ask(&question).await;
-        assert!(matches!(&reply, Reply::Done { files } if files[0].ends_with(file)), "{reply:?}");
-    }
-    assert!(caller.refused(&offer(BUCKET)).await.contains("\\nisthmus replicate payroll --from ams"));
-    pair.run("fra", "replicate payroll --from ams", 1);
-    assert_eq!(caller.ask(&offer(BUCKET)).await, Reply::Done { files: Vec::new() });
-    assert!(caller.refused(&send_back(BUCKET)).await.contains("\\nisthmus replicate payroll --with ams"));
 }

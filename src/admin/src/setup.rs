@@ -73,7 +73,7 @@ use users::{UserState, Users};
 /// How long to wait for a written resource to become active. It usually takes a second, but longer on a slow drive.
 const IN_FORCE_MAX: Duration = Duration::from_secs(10);
 
-/// The error for a request that this version does not know. Later versions recognize an older peer by this exact text.
+/// The error for a request that this version does not know. Other releases recognize it by this exact text.
 const UNKNOWN_QUESTION: &str = "this site does not know that question; upgrade it";
 
 /// This site as the services of this module see it: its resources, its store and its connections to peers.
@@ -245,17 +245,10 @@ impl LocalSite<'_> {
         }
     }
 
-    /// Sends a peer a request that every version supports.
+    /// Sends a request to a peer over mutual TLS.
     async fn ask(&self, peer: &PeerDoc, question: &Question) -> Result<Answer, Error> {
-        self.ask_if_known(peer, question)
-            .await?
-            .ok_or_else(|| Error::Unsupported(format!("{} does not support this request; upgrade it", peer.name)))
-    }
-
-    /// Sends a request to a peer over mutual TLS. Returns `None` if the peer's version does not support it.
-    async fn ask_if_known(&self, peer: &PeerDoc, question: &Question) -> Result<Option<Answer>, Error> {
         let answer = self.exchange(peer, bytes(question)).await?;
-        if is_unknown_question(&answer) { Ok(None) } else { read(&answer, &peer.name).map(Some) }
+        read(&answer, &peer.name)
     }
 
     /// Sends an encoded request to a peer, and returns the encoded response.
@@ -310,11 +303,6 @@ impl LocalSite<'_> {
     }
 }
 
-/// Whether a response says that the peer is too old to know the request. Released versions say so only with this text.
-fn is_unknown_question(answer: &[u8]) -> bool {
-    matches!(serde_json::from_slice(answer), Ok(Answer::Refused(why)) if why == UNKNOWN_QUESTION)
-}
-
 /// Parses another site's response. A refusal becomes an error.
 fn read(answer: &[u8], from: &str) -> Result<Answer, Error> {
     match serde_json::from_slice(answer) {
@@ -358,10 +346,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_older_peer_is_distinguished_from_one_that_refuses() {
-        assert!(is_unknown_question(br#"{"refused":"this site does not know that question; upgrade it"}"#));
+    fn a_refusal_becomes_an_error_that_names_the_peer() {
         let refusal = br#"{"refused":"fra is suspended at ams"}"#;
-        assert!(!is_unknown_question(refusal));
         let error = read(refusal, "ams").unwrap_err();
         assert!(matches!(error, Error::RefusedByPeer { .. }), "{error:?}");
         assert_eq!(error.to_string(), "ams says: fra is suspended at ams");

@@ -21,7 +21,7 @@ macro_rules! ask {
 }
 
 pub(crate) fn unsupported() -> Error {
-    let why = "this store keeps no recoverable data, because it is external or runs an earlier release; use a bundled peer \
+    let why = "this store keeps no recoverable data, because it is external; use a bundled peer \
                with a recovery window, after `isthmus failover switch` if that is a standby";
     Error::Invalid(why.into())
 }
@@ -94,7 +94,7 @@ impl RecoverableData<'_> {
         ask!(self.0, Free(request))
     }
 
-    /// Frees one page of the noncurrent versions that only the window holds. A store of release 0.3 frees none.
+    /// Frees one page of the noncurrent versions that only the window holds.
     pub async fn free_old(&self, request: FreeOld) -> Result<FreedOld, Error> {
         let Some(Response::FreeOld(freed)) = self.0.recovery_window(Request::FreeOld(request)).await? else {
             return Ok(FreedOld::default());
@@ -118,7 +118,7 @@ impl RecoverableData<'_> {
         ask!(self.0, Removal { bucket: bucket.into(), key: key.into(), id: *id.as_bytes() })
     }
 
-    /// Searches the store's delete log. Returns `None` if it has none, because it is external or of an earlier release.
+    /// Searches the store's delete log. Returns `None` if it has none, because it is external.
     pub async fn deletes(&self, query: DeleteQuery) -> Result<Option<Vec<DeleteRecord>>, Error> {
         let Some(Response::Deletes(all)) = self.0.recovery_window(Request::Deletes(query)).await? else {
             return Ok(None);

@@ -142,14 +142,6 @@ fn links(peer: OnePeer) -> suspend::Args {
 async fn change<'a>(request: &RequestArgs, peer: &'a str, mut query: Vec<(&str, &'a str)>) -> Result<u8, Error> {
     query.push(("name", peer));
     let place = call(&request.socket, api::CHANGE_PEER).query(&query).within(resource::CHANGE_TIMEOUT).send().await?;
-    // A process of an earlier release ignores the limit on its socket.
-    if let Some((_, limit)) = query.iter().find(|(setting, _)| *setting == "bandwidth_limit")
-        && let Ok(peers) = resource::list(&request.socket, Kind::Peer).await
-        && let Some(saved) = peers.iter().find(|it| it.name == peer)
-        && (saved.yaml.contains("bandwidthLimit") == limit.is_empty() || !saved.yaml.contains(*limit))
-    {
-        return Err(Error::refused("the running site is an older version, and ignores --bandwidth-limit; restart it"));
-    }
     Ok(output::done(request.output, &format!("peer {peer} changed in {place}")))
 }
 

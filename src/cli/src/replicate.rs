@@ -278,7 +278,7 @@ async fn set_up(args: &Args, peer: &SitePeer) -> Result<Replicated, socket::Erro
     if let Some(ordering) = args.options.ordering.as_deref().and_then(ordering_value).filter(|_| !done.rule.is_empty())
     {
         let query = [("name", done.rule.as_str()), ("ordering", ordering)];
-        change::change_rule(&args.request, &done.rule, &query).await?;
+        change::change_rule(&args.request, &query).await?;
     }
     done.run_at_peer = done.run_at_peer.map(|command| args.with_window(&command));
     Ok(done)
@@ -332,9 +332,7 @@ async fn report(args: &Args, target: &SitePeer, done: &Replicated, reach: &Bucke
     let began = Instant::now();
     let ((mut state, mut code, mut message), mut notes) =
         match follow(args, peer, &terms, !args.no_wait && done.run_at_peer.is_none()).await {
-            Ok((Verdict::Replicated | Verdict::Sent | Verdict::Copying { .. }, state))
-                if !reach.problems.is_empty() =>
-            {
+            Ok((Verdict::Replicated | Verdict::Copying { .. }, state)) if !reach.problems.is_empty() => {
                 ((State::Partial, exit::DEGRADED, reach.problems.join("; ")), state.notes(&terms))
             }
             Ok((verdict, state)) => (summary(args, target, done, verdict), state.notes(&terms)),
@@ -437,11 +435,6 @@ fn summary(args: &Args, target: &SitePeer, done: &Replicated, verdict: Verdict) 
         }
         Verdict::Blocked(why) | Verdict::Parked(why) => {
             (State::Held, exit::DEGRADED, format!("{why}; replication resumes automatically once that is fixed"))
-        }
-        Verdict::Sent => {
-            let unread = "runs an older version, so the result could not be verified there";
-            let message = format!("{peer} has acknowledged every version of {bucket} from here, but it {unread}");
-            (State::Sent, exit::OK, message)
         }
         Verdict::Replicated => {
             let message = match target.direction {

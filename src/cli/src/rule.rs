@@ -143,7 +143,7 @@ async fn set(request: &RequestArgs, name: &str, settings: &Settings) -> Result<u
     query.extend(given.into_iter().filter_map(|(setting, value)| Some((setting, value.as_deref()?))));
     query.extend(ordering.as_deref().and_then(ordering_value).map(|value| ("ordering", value)));
     query.extend(forward.as_ref().map(|it| ("forward", if it == "all" { "All" } else { "Own" })));
-    let place = replicate::change::change_rule(request, name, &query).await?;
+    let place = replicate::change::change_rule(request, &query).await?;
     let code = output::done(request.output, &format!("rule {name} changed in {place}"));
     suspend::warn_of_detours(request).await;
     Ok(code)

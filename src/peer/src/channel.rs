@@ -54,9 +54,11 @@ pub enum CallError {
     /// The peer is down or did not answer in time. The request may have taken effect.
     #[error("the peer is unreachable: {0}")]
     Unreachable(String),
-    /// The peer does not know the topic, or one site cannot decode the other's message.
-    #[error("the peer's release does not support this request; upgrade the older site")]
-    TooOld,
+    /// The peer does not serve the topic, which happens on an external store, or one site cannot decode the other's message.
+    #[error(
+        "the peer does not support this request; its store may be external, or the sites may run different releases"
+    )]
+    Unsupported,
     /// The request needs manual action.
     #[error("{0}")]
     Refused(String),
@@ -189,11 +191,11 @@ impl SiteChannel {
     /// The handler's error, or why it did not run.
     pub async fn handle(&self, caller: Caller, mut request: Fields) -> Result<Vec<u8>, CallError> {
         let (Ok(topic), Ok(Some(body))) = (request.need::<String>(TOPIC), request.take_bytes(BODY)) else {
-            return Err(CallError::TooOld);
+            return Err(CallError::Unsupported);
         };
         let unavailable = |why: &str| CallError::Unavailable(why.into());
         let handler = self.handlers.lock().as_ref().map(|handlers| handlers.get(topic.as_str()).cloned());
-        let handler = handler.ok_or_else(|| unavailable("the peer is shutting down"))?.ok_or(CallError::TooOld)?;
+        let handler = handler.ok_or_else(|| unavailable("the peer is shutting down"))?.ok_or(CallError::Unsupported)?;
         let _room =
             self.handled_bytes.try_acquire_many(body.len() as u32).map_err(|_| unavailable("the peer is busy"))?;
         if HELD_TOPICS.contains(&topic.as_str()) {
@@ -222,7 +224,7 @@ pub async fn call_on<Q: Serialize + Sync, A: DeserializeOwned>(
 /// Waits briefly until the peer has published more of a run, and returns how far it is.
 ///
 /// # Errors
-/// Any [`CallError`]. [`CallError::TooOld`] means that the peer or its store cannot stage versions.
+/// Any [`CallError`]. [`CallError::Unsupported`] means that the peer or its store cannot stage versions.
 pub async fn poll_publication(connection: &Connection, poll: &Poll) -> Result<Progress, CallError> {
     let _turn = connection.poll_turn().await;
     call_on(connection, POLL_TOPIC, poll, POLL_MAX).await
@@ -248,7 +250,7 @@ pub fn response(result: Result<Vec<u8>, CallError>) -> Fields {
     let mut fields = Fields::default();
     match result {
         Ok(body) => fields.put_bytes(BODY, &body),
-        Err(CallError::TooOld) => {}
+        Err(CallError::Unsupported) => {}
         Err(CallError::Refused(why)) => fields.put(REFUSED, &shortened(&why)),
         Err(other) => fields.put(UNAVAILABLE, &shortened(&other.to_string())),
     }
@@ -262,7 +264,7 @@ fn read_response(mut fields: Fields) -> Result<Vec<u8>, CallError> {
     if let Ok(Some(why)) = fields.take::<String>(UNAVAILABLE) {
         return Err(CallError::Unavailable(printable(&shortened(&why))));
     }
-    fields.take_bytes(BODY).ok().flatten().ok_or(CallError::TooOld)
+    fields.take_bytes(BODY).ok().flatten().ok_or(CallError::Unsupported)
 }
 
 fn shortened(message: &str) -> String {
@@ -282,6 +284,6 @@ fn decode<T: DeserializeOwned>(topic: &str, body: &[u8]) -> Result<T, CallError>
     serde_json::from_slice(body).map_err(|error| {
         // The error's text may quote a secret.
         tracing::debug!(topic, column = error.column(), "Cannot decode a peer's message.");
-        CallError::TooOld
+        CallError::Unsupported
     })
 }

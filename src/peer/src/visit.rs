@@ -168,7 +168,7 @@ pub fn check(
 /// can include a proof bound to this connection.
 ///
 /// # Errors
-/// [`NoAnswer`]: the endpoint is unreachable, is not isthmus, or runs an older release.
+/// [`NoAnswer`]: the endpoint is unreachable, is not isthmus, or does not answer such requests.
 pub async fn ask(
     endpoint: &str,
     server_name: &str,

@@ -20,25 +20,16 @@ use super::{exit_code, print_problems, write_ports};
 use anyhow::Context;
 use host::Host;
 use isthmus_config as config;
-use isthmus_journal::sqlite::SqliteJournal;
 use isthmus_report::Kind;
 use isthmus_support::shutdown;
 use serde_json::{Value as Json, json};
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
-use storage_cluster::replicator::ReplicatorNode;
 use storage_node::OpenOptions;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-
-/// How long a node that starts waits to hear from all others, before it runs the replicator by itself.
-const OTHERS_WAIT: Duration = Duration::from_secs(3);
-/// How long the last node of an earlier release must be down before the others continue without it.
-const RESTART_WAIT: Duration = Duration::from_secs(600);
 
 /// Runs the node that `file` configures. `replicator_file` need not exist. Returns the exit code after a shutdown
 /// signal. The other arguments are those of [`super::site::run_on`].
@@ -140,9 +131,6 @@ async fn replicate(host: &Arc<Host>, stop: &CancellationToken) -> Result<Option<
         let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(None) };
         return host.replicate(opened?, None, stop.clone()).await.map(|()| None);
     };
-    if host.file.exists() && !host.shares_files() && host.has_site().await {
-        replicate_until_upgraded(host, &journal, stop).await?;
-    }
     let host = host.clone();
     let task = tokio::spawn(async move { tokio::join!(primary::run(&host, &journal), sharing::run(&host, &journal)) });
     let mut task = AbortOnDropHandle::new(task);
@@ -150,46 +138,4 @@ async fn replicate(host: &Arc<Host>, stop: &CancellationToken) -> Result<Option<
         ended.context("the replicator's task failed").map_err(Internal)?;
     }
     Ok(Some(task))
-}
-
-/// Runs the replicator on its local journal, as earlier releases do, until every node could take it over.
-async fn replicate_until_upgraded(host: &Arc<Host>, journal: &Path, stop: &CancellationToken) -> Result<(), Failed> {
-    let handle = &host.handle;
-    let is_upgraded = |nodes: Vec<ReplicatorNode>| {
-        nodes.iter().all(|it| !it.is_up || it.is_removed || it.state.is_some()).then_some(())
-    };
-    // A node that is down may run the earlier release, and merely be restarting.
-    let are_all_up = |nodes: Vec<ReplicatorNode>| nodes.iter().all(|it| it.is_up || it.is_removed).then_some(());
-    let heard = async {
-        handle.joined().await;
-        timeout(OTHERS_WAIT, handle.until_replicators(are_all_up)).await.is_ok()
-    };
-    let Some(has_heard_all) = stop.run_until_cancelled(heard).await else { return Ok(()) };
-    if has_heard_all && is_upgraded(handle.replicator_nodes()).is_some() {
-        return Ok(());
-    }
-    handle.update_replicator(|state| state.is_independent = true);
-    let journal =
-        Arc::new(SqliteJournal::open(journal).await.context("cannot open the journal").map_err(Configuration)?);
-    let settings = host.known_settings().await;
-    let replication = Replication::with_journal(settings, journal.clone()).await?;
-    let ending = stop.child_token();
-    let upgraded = async {
-        loop {
-            handle.until_replicators(is_upgraded).await;
-            drop(timeout(RESTART_WAIT, handle.until_replicators(are_all_up)).await);
-            if is_upgraded(handle.replicator_nodes()).is_some() {
-                break;
-            }
-        }
-        ending.cancel();
-        std::future::pending().await
-    };
-    tokio::select! {
-        replicated = host.replicate(replication, None, ending.clone()) => replicated?,
-        () = upgraded => {}
-    }
-    journal.close().await;
-    handle.update_replicator(|state| state.is_independent = false);
-    Ok(())
 }

@@ -81,7 +81,7 @@ impl Client<'_> {
         json(self.send(Method::GET, &path, &[], "").await?).await
     }
 
-    /// Returns the folders that the user's policies name. A primary node of the previous release reports none.
+    /// Returns the folders that the user's policies name.
     pub async fn folders(&self) -> Result<serde_json::Value> {
         let path = url(PERMISSIONS, &[("folders", "true")]);
         let answer: serde_json::Value = json(self.send(Method::GET, &path, &[], "").await?).await?;

@@ -4,7 +4,7 @@
 //! That key may have leaked, so a peer accepts the CA only if the server at the site's known address already uses it.
 use super::error::Error;
 use super::message::{Answer, Question};
-use super::{LocalSite, bytes, host_of, is_unknown_question, read};
+use super::{LocalSite, bytes, host_of, read};
 use futures::future::join_all;
 use isthmus_config::setup::{OWN_TLS, documents, peer_key};
 use isthmus_peer::visit::settings_to_join;
@@ -140,8 +140,7 @@ impl Rotation {
             }
         }
         let answer = local.exchange(peer, question).await?;
-        // An operator has given the new CA to a peer of an earlier release.
-        if is_unknown_question(&answer) { Ok(()) } else { read(&answer, &peer.name).map(drop) }
+        read(&answer, &peer.name).map(drop)
     }
 }
 

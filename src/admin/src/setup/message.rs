@@ -8,7 +8,6 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 use storage_s3::provision::settings::{BucketSettings, Fingerprint};
-use storage_services::account::ManagedAccounts;
 
 /// The details that a site sends about itself, from which the other site writes a Peer resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,8 +24,7 @@ pub struct Introduction {
     pub ca: String,
 }
 
-/// The options of a peer's `isthmus replicate` command, with the settings of the peer's bucket. Earlier releases
-/// neither send nor read a proposal.
+/// The options of a peer's `isthmus replicate` command, with the settings of the peer's bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Proposal {
@@ -46,24 +44,18 @@ pub enum Question {
     /// A peer wants to send a bucket here, and asks this site to create the bucket and give it write access.
     Offer {
         bucket: String,
+        /// Repeats a setting of the proposal, because a site on 0.4.0 requires the field.
         object_lock: bool,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        proposal: Option<Proposal>,
+        proposal: Proposal,
     },
     /// A peer asks this site to replicate the bucket to it, and has already granted this site write access.
-    SendBack {
-        bucket: String,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        proposal: Option<Proposal>,
-    },
+    SendBack { bucket: String, proposal: Proposal },
     /// A peer asks for the state of a bucket's replication at this site.
     Describe { bucket: String },
     /// A peer asks whether its `terms` would change a resource here that Git, Helm or another manager owns.
     Manager { bucket: String, terms: Terms },
     /// A peer wants to know which of its users, groups, policies and keys differ here.
     Compare { salt: String, fingerprints: Vec<Fingerprint> },
-    /// A peer asks for the users that were created here with the CLI, including their secret keys.
-    Users,
     /// A peer is leaving.
     Leave,
 }
@@ -76,8 +68,6 @@ pub enum Answer {
     Welcome { proof: Vec<u8>, me: Introduction, you_at: String, files: Vec<String> },
     /// The response to `Ring`, which proves that the joining site knows the token's secret.
     Here { proof: Vec<u8> },
-    /// The response to `Users`: the accounts that were created with the CLI at the responding site.
-    Users(ManagedAccounts),
     /// The response to `Describe`. It is `None` if the bucket does not exist or is not shared with the peer.
     Described(Option<Box<Side>>),
     /// The response to `Manager`. `known_as` is the name of the Peer resource for the requesting site.

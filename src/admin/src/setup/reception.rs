@@ -98,8 +98,8 @@ impl PeerRequests<'_> {
                 self.local.joining().welcome(visitor, &proof, me, clock_millis).await
             }
             (Question::Ring { proof }, None) => self.local.joining().here(&visitor.channel, &proof),
-            (Question::Offer { bucket, object_lock, proposal }, Some(peer)) => {
-                self.local.replication().take(&peer.peer, &bucket, object_lock, proposal).await
+            (Question::Offer { bucket, proposal, .. }, Some(peer)) => {
+                self.local.replication().take(&peer.peer, &bucket, proposal).await
             }
             (Question::SendBack { bucket, proposal }, Some(peer)) => {
                 self.local.replication().send_back(&peer.peer, &bucket, proposal).await
@@ -111,7 +111,6 @@ impl PeerRequests<'_> {
             (Question::Manager { bucket, terms }, Some(peer)) => {
                 self.local.rule_editor().name_manager(&peer.peer, &bucket, &terms).await
             }
-            (Question::Users, Some(peer)) => self.local.users().give_users(&peer.peer).await,
             (Question::Leave, Some(peer)) => self.local.joining().let_go(&peer.peer).await,
             _ => Err(unknown_request()),
         };

@@ -188,14 +188,12 @@ fn report_if_derived(rule: &Rule) -> Option<ResourceReport> {
     })
 }
 
-/// Returns the manager of a resource that would change at the peer, and the peer's name for this site. An earlier release
-/// cannot tell, and treats the request like one from `isthmus replicate`.
+/// Returns the manager of a resource that would change at the peer, and the peer's name for this site.
 pub(super) async fn manager_at_peer(half: &Half<'_>, terms: &Terms) -> Result<Option<(String, String)>, Error> {
     let question = Question::Manager { bucket: half.bucket.into(), terms: terms.clone() };
-    match half.local.ask_if_known(&half.peer, &question).await? {
-        Some(Answer::Manager { managed_by, known_as }) => Ok(managed_by.map(|manager| (printable(&manager), known_as))),
-        Some(_) => Err(Error::unexpected_response(&half.peer.name)),
-        None => Ok(None),
+    match half.local.ask(&half.peer, &question).await? {
+        Answer::Manager { managed_by, known_as } => Ok(managed_by.map(|manager| (printable(&manager), known_as))),
+        _ => Err(Error::unexpected_response(&half.peer.name)),
     }
 }
 

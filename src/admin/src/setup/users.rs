@@ -10,8 +10,7 @@ mod namesakes;
 
 use super::compat::Lock;
 use super::error::Error;
-use super::message::{Answer, Question};
-use super::{LocalSite, bytes, is_unknown_question, unexpected};
+use super::{LocalSite, bytes, unexpected};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use isthmus_backend::{AccountRequest, Administration};
@@ -34,7 +33,7 @@ const ROUNDS_MAX: u32 = 32;
 /// key per second.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The messages between two sites. An earlier release refuses them as an unknown [`Question`].
+/// The messages between two sites.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Message {
@@ -114,14 +113,13 @@ impl<'a> Users<'a> {
         }
     }
 
-    /// Answers a peer's [`Message`]. A poll counts as unknown if the local store is too old for it.
+    /// Answers a peer's [`Message`].
     pub(super) async fn answer_about_users(self, peer: &str, message: Message) -> Result<Message, Error> {
-        let answer = match message {
-            Message::AccountPoll(poll) => self.answer_poll(peer, poll).await?.map(Message::AccountUpdate),
-            Message::CompareUsers(asked) => Some(Message::UsersCompared(self.answer_comparison(peer, asked).await?)),
-            Message::AccountUpdate(_) | Message::UsersCompared(_) => None,
-        };
-        answer.ok_or_else(super::reception::unknown_request)
+        match message {
+            Message::AccountPoll(poll) => self.answer_poll(peer, poll).await.map(Message::AccountUpdate),
+            Message::CompareUsers(asked) => self.answer_comparison(peer, asked).await.map(Message::UsersCompared),
+            Message::AccountUpdate(_) | Message::UsersCompared(_) => Err(super::reception::unknown_request()),
+        }
     }
 
     fn peers_where(self, selects: impl Fn(&PeerDoc) -> bool) -> Vec<PeerDoc> {
@@ -170,12 +168,9 @@ impl<'a> Users<'a> {
         let peer = || doc.site_id.clone();
         for round in 0..ROUNDS_MAX {
             let Some(Response::Poll(poll)) = self.share(Request::Begin { peer: peer(), round }).await? else {
-                return self.take_users_at_once(doc).await;
+                return Err(Error::unexpected_response("the local store"));
             };
             let answer = self.local.exchange(doc, bytes(&Message::AccountPoll(poll))).await?;
-            if is_unknown_question(&answer) {
-                return self.take_users_at_once(doc).await;
-            }
             let Ok(Message::AccountUpdate(update)) = serde_json::from_slice(&answer) else {
                 return Err(unexpected(&answer, &doc.name));
             };
@@ -184,15 +179,6 @@ impl<'a> Users<'a> {
             }
         }
         Err(Error::Unavailable(format!("{} did not send all of its users in {ROUNDS_MAX} responses", doc.name)))
-    }
-
-    /// Uses the request of earlier releases, for a peer or a local store that knows no other.
-    async fn take_users_at_once(self, peer: &PeerDoc) -> Result<(), Error> {
-        let Answer::Users(accounts) = self.local.ask(peer, &Question::Users).await? else {
-            return Err(Error::unexpected_response(&peer.name));
-        };
-        self.administration()?.administer(AccountRequest::Follow { peer: peer.site_id.clone(), accounts }).await?;
-        Ok(())
     }
 
     /// Waits until a peer may compare secret keys again.

@@ -85,7 +85,7 @@ async fn send(settings: &Settings, store: &dyn Provisioning, is_dry_run: bool) -
     }
     let answer = answer?.ok_or_else(|| Error {
         reason: "StoreRefused",
-        message: "the local store's release cannot copy bucket settings; upgrade it".into(),
+        message: "the local store cannot copy bucket settings".into(),
     })?;
     let subject = format!("bucket {}", settings.mirror.bucket);
     let skipped = answer.skipped.into_iter().map(|message| Finding::warning("RuleSkipped", &subject, message));

@@ -57,9 +57,6 @@ pub(crate) async fn preview(args: &Args, rules: Option<String>) -> u8 {
     if args.apply && !needs_a_word {
         question.sets = true;
         let set = or_report!(ask(&question).send().await);
-        if !set.is_set {
-            return socket::Error::refused("the running store does not support --apply; upgrade it").report();
-        }
         answer = LifecycleAnswer { forecast: answer.forecast, ..set };
     }
     output::data_or(args.request.output, &Shown { bucket: &args.bucket, answer: &answer }, || {

@@ -70,22 +70,10 @@ impl Args {
         let (from, into) = (self.from.clone(), self.into.clone());
         let Args { undelete, versions, force, yes: apply, .. } = *self;
         let request = RestoreRequest { bucket, to, prefix, from, into, undelete, versions, force, apply };
-        if versions {
-            self.check_versions(&request).await?;
-        }
         let report = self.follow(call(site, api::START_RESTORE).json(&request).send().await?).await?;
         output::data_or(format, &report, || self.print(&report));
         let has_succeeded = matches!(report.state, RestoreState::Planned | RestoreState::Restored);
         Ok(if has_succeeded { exit::OK } else { exit::DEGRADED })
-    }
-
-    /// Refuses `--versions` at a site that would ignore it. Such a site leaves the option out of the plan's report.
-    async fn check_versions(&self, request: &RestoreRequest) -> Result<(), Error> {
-        let plan = RestoreRequest { apply: false, ..request.clone() };
-        if call(&self.bucket.request.socket, api::START_RESTORE).json(&plan).send().await?.request.versions {
-            return Ok(());
-        }
-        Err(Error::refused("the running site does not support --versions; upgrade it"))
     }
 
     async fn restores(&self, bucket: &str) -> Result<Vec<RestoreReport>, Error> {

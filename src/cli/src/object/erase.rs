@@ -128,11 +128,7 @@ impl Batch<'_> {
     }
 
     async fn run(&self, peer: Option<&str>, erases: bool) -> Answer {
-        let sum = all_steps(self.request, || api::ERASE_OBJECTS, &borrowed(&self.query(peer, erases))).await?;
-        if sum.now_millis.is_none() && self.keys.len() > 1 {
-            return Err(Error::refused("its release takes only one key at a time; upgrade it"));
-        }
-        Ok(sum)
+        all_steps(self.request, || api::ERASE_OBJECTS, &borrowed(&self.query(peer, erases))).await
     }
 
     /// Looks at a site again, because a version may have arrived there while the others were erasing.
@@ -230,10 +226,7 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
                 .or_insert_with(|| Err(Error::Refused(format!("it is not a direct peer; run there: {command}"))));
         }
 
-        // An earlier release does not say which key has matched, but it gets only one.
-        let has =
-            |sum: &RemovalStep, key: &str| sum.matched.contains(key) || (sum.now_millis.is_none() && has_found(sum));
-        for key in batch.keys.iter().filter(|key| !found.values().flatten().any(|sum| has(sum, key))) {
+        for key in batch.keys.iter().filter(|key| !found.values().flatten().any(|sum| sum.matched.contains(*key))) {
             let hint = if args.prefix { None } else { batch.folder_hint(key).await };
             unmatched.push((format!("{}/{key}", batch.bucket), hint));
         }

@@ -29,7 +29,7 @@ pub(super) async fn objection(
 fn judge(report: &ContentsReport, peer: &str, waited: Duration) -> Option<(State, String)> {
     let sent = |but: String| (State::Sent, format!("the links have delivered everything, but {but}"));
     if report.is_unsupported {
-        return Some(sent(format!("{peer} runs an older version, so the objects were not compared")));
+        return Some(sent(format!("{peer} does not list its objects, so they were not compared")));
     }
     // A busy link always has a backlog. It is enough that nothing in it is older than the command.
     let began_at = report.began_at.saturating_sub(waited.as_millis() as u64);

@@ -45,7 +45,7 @@ pub struct BucketState {
 
 /// The buckets at a peer whose settings may have changed since an earlier answer.
 ///
-/// The request is a [`BucketAsk`] without a bucket, which older releases refuse. The answer is an [`Answer::Items`] whose keys
+/// The request is a [`BucketAsk`] without a bucket. The answer is an [`Answer::Items`] whose keys
 /// are the token and then the buckets, with `is_last` set if the list is complete.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ChangedBuckets {

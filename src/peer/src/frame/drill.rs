@@ -79,7 +79,7 @@ pub struct DrillState {
     /// The remaining lifetime of the responding site's certificate, if it was requested.
     pub certificate_millis: Option<u64>,
     /// The replication lag from the responder to the drill's initiator, measured after the request arrived. `None` if
-    /// unknown or if the peer's release is too old to report it.
+    /// unknown.
     pub lag_millis: Option<u64>,
     /// The number of versions that the responder has yet to replicate to the drill's initiator, measured after the
     /// request arrived. `None` if unknown.
@@ -93,10 +93,10 @@ pub struct DrillState {
     /// The links that replicate in the opposite direction during a live drill, from the responder to the drill's initiator.
     pub links: Vec<LiveLink>,
     /// The numbers of versions that met and missed the SLO, summed over the links from the responder to the drill's
-    /// initiator. `None` if unknown or if the peer's release is too old to report them.
+    /// initiator. `None` if unknown.
     pub judged: Option<Judged>,
     /// The longest replication delay from the responder to the drill's initiator since the drill started. `None` if
-    /// unknown or if the peer's release is too old to report it.
+    /// unknown.
     pub longest_wait_millis: Option<u64>,
 }
 

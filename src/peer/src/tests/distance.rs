@@ -48,10 +48,10 @@ async fn one_object_uses_many_connections_which_close_afterwards() {
         let (rig, network, connection) = start(replicators).await;
         let speedup = speedup(&connection, 12 * MIB).await;
         assert!(speedup > 12.0, "{speedup} with {replicators} replicators");
-        assert_eq!(connection.transport().bottleneck, Some(Bottleneck::Network));
+        assert_eq!(connection.stats().bottleneck, Some(Bottleneck::Network));
         sleep(SECOND * 40).await;
-        assert_eq!((network.open_connections(), connection.transport().connections), (3, 3));
-        assert_eq!(connection.transport().bottleneck, None);
+        assert_eq!((network.open_connections(), connection.stats().connections), (3, 3));
+        assert_eq!(connection.stats().bottleneck, None);
         drop(connection);
         sleep(SECOND * 3).await;
         assert_eq!((network.open_connections(), rig.client_tasks.len()), (0, 0));
@@ -165,11 +165,11 @@ async fn the_main_connection_carries_everything_if_no_other_can_be_opened() {
 async fn only_plaintext_is_compressed() {
     let (_rig, _network, connection) = start(1).await;
     speedup(&connection, 4 * MIB).await;
-    assert_eq!(connection.transport().totals.compression_saved_bytes, 0);
+    assert_eq!(connection.stats().totals.compression_saved_bytes, 0);
     for ack in join_all([8 * MIB, MIB, 200_000].map(|size| connection.push(object("key", size)))).await {
         assert_eq!(ack.unwrap(), Ack::Applied);
     }
-    assert!(connection.transport().totals.compression_saved_bytes > 5 * MIB as u64);
+    assert!(connection.stats().totals.compression_saved_bytes > 5 * MIB as u64);
 }
 
 #[tokio::test(start_paused = true)]
@@ -177,10 +177,10 @@ async fn a_slow_store_at_either_end_is_named() {
     let rig = Rig::new(|incoming| Box::pin(sleep(SECOND * 20).then(|()| drain(incoming)))).await;
     let connection = Network::start(&rig, 1).connect(&rig).await;
     connection.push(object("key", 4096)).await.unwrap();
-    assert_eq!(connection.transport().bottleneck, Some(Bottleneck::PeerStore));
+    assert_eq!(connection.stats().bottleneck, Some(Bottleneck::PeerStore));
     let unreadable = Outgoing { body: Some(Box::pin(futures::stream::pending())), ..object("key", 4096) };
     assert!(timeout(SECOND * 10, connection.push(unreadable)).await.is_err());
-    assert_eq!(connection.transport().bottleneck, Some(Bottleneck::Source));
+    assert_eq!(connection.stats().bottleneck, Some(Bottleneck::Source));
 }
 
 #[tokio::test(start_paused = true)]

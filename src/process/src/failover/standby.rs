@@ -65,11 +65,11 @@ async fn relay(client: Client, mut active: watch::Receiver<Option<SocketAddr>>) 
 }
 
 /// Answers a standby's readiness probe. A standby must be ready, or a rollout would never reach the active replicator. It is not
-/// ready before the store can keep the journal, which the store can from the release that reports its locations.
+/// ready before the store answers.
 async fn readyz(State(store): State<Arc<NetworkStore>>, failure: Option<String>) -> Result<&'static str, Refusal> {
     store.trouble().or(failure).map_or(Ok(()), |why| Err(unavailable(why)))?;
-    let locations = store.locations().await.map_err(unavailable)?;
-    locations.map(|_| "standing by\n").ok_or_else(|| unavailable("waiting for the store to be upgraded\n"))
+    store.locations().await.map_err(unavailable)?;
+    Ok("standing by\n")
 }
 
 /// Answers a standby's scrape with no metrics, because the active replicator has them. Without an active one, the scrape fails,

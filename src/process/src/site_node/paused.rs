@@ -28,14 +28,5 @@ pub fn commands(host: Arc<Host>) -> Router {
 }
 
 fn refusal(host: &Host) -> (StatusCode, String) {
-    let earlier =
-        host.handle.replicator_nodes().into_iter().find(|node| node.id == 0 && node.is_up && node.state.is_none());
-    let why = match earlier {
-        Some(node) => format!(
-            "{} runs the replicator of an earlier release; run the command there, or use --endpoint",
-            node.member.name
-        ),
-        None => why_paused(&host.handle.report()),
-    };
-    (StatusCode::SERVICE_UNAVAILABLE, why)
+    (StatusCode::SERVICE_UNAVAILABLE, why_paused(&host.handle.report()))
 }

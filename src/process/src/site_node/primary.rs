@@ -29,7 +29,8 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const NO_FILES: &str = "no running node has the site's resources; start the node that ran the replicator, or restore rules/ and \
                         refs/ from a backup on any node";
 
-/// Returns a node whose own replicator would compete with that of the primary. In earlier releases, the first node has one.
+/// Returns a node whose own replicator would compete with that of the primary. A first node that runs only the store
+/// may have a separate one.
 pub fn competitor(nodes: Vec<ReplicatorNode>) -> Option<ReplicatorNode> {
     nodes.into_iter().find(|node| node.is_up && node.state.as_ref().map_or(node.id == 0, |state| state.is_independent))
 }

@@ -70,7 +70,7 @@ fn obstacle(host: &Host, primary: &ReplicatorNode) -> Option<String> {
             format!("{name} has a replicator with its own journal, and this node has not; configure all nodes alike")
         }
         None if primary.state.is_none() => {
-            let remedy = "upgrade it, or run `isthmus storage move-primary`";
+            let remedy = "start it with `isthmus serve DIR`, or run `isthmus storage move-primary`";
             format!("the primary, {}, cannot run the replicator; {remedy}", primary.member.name)
         }
         _ => return None,

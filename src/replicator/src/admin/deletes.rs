@@ -48,7 +48,7 @@ async fn versions(replicator: &Replicator, query: &DeleteQuery) -> Result<Vec<Ve
 
 async fn search(replicator: &Replicator, query: DeleteQuery) -> Result<Vec<DeleteRecord>, String> {
     let found = RecoverableData(&**replicator.local_store()).deletes(query).await.map_err(|error| error.to_string())?;
-    found.ok_or_else(|| "its store keeps no delete log, because it is external or runs an earlier release".into())
+    found.ok_or_else(|| "its store keeps no delete log, because it is external".into())
 }
 
 /// Returns the names of the peers whose deletes in a bucket reach this site.

@@ -150,7 +150,7 @@ async fn ask(replicator: &Replicator, set: &RuleSet, peer: &str, question: &Ques
     let mut answer = answer.unwrap_or_else(|error| {
         let why = match error {
             CallError::Unreachable(_) => "the site does not answer".into(),
-            CallError::TooOld => "the site runs an older version".into(),
+            CallError::Unsupported => "the site does not support this request".into(),
             CallError::Refused(why) | CallError::Unavailable(why) => why,
         };
         let buckets = doc.inbound.iter().filter(|it| !it.is_pattern()).map(|it| it.bucket.clone()).collect();

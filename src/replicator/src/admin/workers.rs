@@ -14,9 +14,7 @@ pub fn routes(workers: Workers, store: Arc<dyn Store>) -> Router {
 
 async fn list(State((workers, store)): State<(Workers, Arc<dyn Store>)>) -> Json<WorkersReport> {
     let (store, store_error) = match store.workers().await {
-        Ok(Some(listed)) => (Some(listed), None),
-        Ok(None) if store.external().is_some() => (Some(Vec::new()), None),
-        Ok(None) => (None, Some("the store runs an older release that does not report them; upgrade it".to_owned())),
+        Ok(listed) => (Some(listed.unwrap_or_default()), None),
         Err(error) => (None, Some(error.to_string())),
     };
     Json(WorkersReport { store, store_error, replicator: workers.list() })

@@ -19,7 +19,7 @@ use isthmus_drill::ledger::ClientCounts;
 use isthmus_drill::machine::{Event, Found, Machine, Order, Step};
 use isthmus_drill::report::{Report, Verdict, conclude_with};
 use isthmus_drill::trend::Trend;
-use isthmus_drill::{Cut, Direction, Fence, Plan, Type, canary, place};
+use isthmus_drill::{Cut, Direction, Fence, Plan, Type, place};
 use isthmus_peer::frame::drill::{Act, DrillState};
 use isthmus_report::lateness::Judged;
 use isthmus_report::verification::Outcome;
@@ -226,9 +226,7 @@ impl Conductor {
         if self.plan.kind == Type::Switchover || !is_cut_off {
             return Ok(());
         }
-        // Only an earlier release refuses this step. It cannot check its rules, so they are taken to mirror those here.
-        let harmless = Act::TakeOver { bucket: canary(id), prefix: String::new() };
-        if keeps_clients || self.ask_peer(harmless, PEER_TIMEOUT).await.is_err() {
+        if keeps_clients {
             return live::check_writable_alone(&self.site, id);
         }
         let trial = Act::Fault { cut: cut.mirrored(), is_fenced: false, ttl_millis: 0 };

@@ -28,7 +28,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The number of versions that are refetched at the same time.
 const VERSIONS_AT_ONCE: usize = 4;
-const OLDER_STORE: &str = "the store runs an older release that does not list lost versions; upgrade it";
+const NOT_LISTED: &str = "the store does not list lost versions";
 
 /// Refetches lost versions from peers, and remembers why it could not.
 pub(crate) struct LostDataFetcher {
@@ -66,7 +66,7 @@ impl LostDataFetcher {
     /// A message that says why the list is unknown.
     pub async fn report(&self, after: Option<&str>) -> anyhow::Result<LostReport> {
         ensure!(self.store.external().is_none(), "an external store does not report lost data; use its own tools");
-        let page = self.store.lost_versions(after).await?.context(OLDER_STORE)?;
+        let page = self.store.lost_versions(after).await?.context(NOT_LISTED)?;
         let attempts = self.attempts.lock();
         let report = |lost: LostEntry| LostVersionReport {
             reason: attempts.failure(&lost).map(String::from),
@@ -85,7 +85,7 @@ impl LostDataFetcher {
         let (mut after, mut listed) = (None, 0);
         loop {
             let Some(page) = self.store.lost_versions(after.as_deref()).await? else {
-                worker::postpone(OLDER_STORE);
+                worker::postpone(NOT_LISTED);
                 return Ok(());
             };
             listed += page.versions.len();

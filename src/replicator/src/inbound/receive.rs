@@ -191,7 +191,7 @@ impl Receiver for SiteReceiver {
             Some(SiteServices { channel, .. }) => {
                 channel.handle(Caller { site: site.into(), peer: peer.into() }, request).await
             }
-            None => Err(CallError::TooOld),
+            None => Err(CallError::Unsupported),
         })
     }
 

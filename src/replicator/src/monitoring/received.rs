@@ -296,7 +296,7 @@ impl Receipts {
         let Some(Serving { verdict: found, mut reads, writes, is_standby, owing, torn_buckets, .. }) =
             self.store.serving(None).await?
         else {
-            worker::postpone("until the store is upgraded");
+            worker::postpone("until the store reports the state of its health URLs");
             return Ok(Offer::Refuses);
         };
         self.note_obstacle(writes);
@@ -357,7 +357,7 @@ impl Receipts {
         let is_unheard = |doc: &PeerDoc| {
             let sends =
                 !doc.inbound.is_empty() || self.sender.members.with(&doc.name, |it, _| it.receives) == Some(true);
-            // A peer that is merely too old to answer has no stall.
+            // A peer that merely does not support the request has no stall.
             let is_silent = matches!(self.heard(&doc.site_id), Heard { answer: Answer::Silent, stall: Some(_), .. });
             sends && is_silent && self.figures.get(&doc.site_id).is_none() && !members.contains_key(&doc.site_id)
         };

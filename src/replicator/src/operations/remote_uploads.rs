@@ -119,8 +119,8 @@ impl RemoteUploads {
 
         match reply {
             Ok(reply) => Ok(reply.map(|reply| (site, reply))),
-            // An older release shares no uploads.
-            Err(CallError::TooOld) if request.site.is_none() => Ok(None),
+            // A site on an external store shares no uploads.
+            Err(CallError::Unsupported) if request.site.is_none() => Ok(None),
             Err(error) => Err(AdminError::Unavailable(format!("site {site} does not answer: {error}"))),
         }
     }

@@ -59,7 +59,7 @@ pub struct Outcome {
 /// Why a pass has not reached its end.
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    #[error("teams' buckets need the bundled store of this release; the site's store is external, or needs an upgrade")]
+    #[error("teams' buckets need the bundled store, but the site's store is external")]
     Unsupported,
     #[error("the store has not applied the teams' resources: {0}")]
     Store(#[from] store::Error),
@@ -236,12 +236,7 @@ impl Teams {
         let store = self.members.provisioning.as_ref().ok_or(Error::Unsupported)?;
         if !input.classes.is_empty() {
             let terms = input.classes.iter().map(|(name, class)| (name.clone(), class.terms())).collect();
-            match store.team_buckets(Request::SetClasses(terms)).await {
-                // A store of an earlier release does not know the request, which only a strict class depends on.
-                Err(store::Error::Invalid(_)) if input.classes.values().all(|class| !class.spec.strict) => {}
-                Err(store::Error::Invalid(_)) => return Err(Error::Unsupported),
-                saved => _ = saved?,
-            }
+            store.team_buckets(Request::SetClasses(terms)).await?;
         }
         let before = match known.filter(|_| removes && !input.is_empty()) {
             Some(known) => known,
@@ -313,12 +308,10 @@ impl Teams {
         Ok(())
     }
 
-    /// Returns the buckets that a request lists. A store of an earlier release lists none.
+    /// Returns the buckets that a request lists.
     async fn select(&self, request: Request) -> Result<BTreeSet<String>, Error> {
-        match self.members.provisioning.as_ref().ok_or(Error::Unsupported)?.team_buckets(request).await {
-            Err(store::Error::Invalid(_)) => Ok(BTreeSet::new()),
-            listed => Ok(listed?.unwrap_or_default().buckets.into_iter().map(|it| it.bucket).collect()),
-        }
+        let listed = self.members.provisioning.as_ref().ok_or(Error::Unsupported)?.team_buckets(request).await?;
+        Ok(listed.unwrap_or_default().buckets.into_iter().map(|it| it.bucket).collect())
     }
 
     async fn links(&self, input: &Input) -> Vec<LinkReport> {

@@ -21,7 +21,7 @@ const WAIT: Duration = Duration::from_millis(500);
 /// The pause between two requests to the store, so that one response reports many changes of a busy store.
 const BATCHING_PAUSE: Duration = Duration::from_millis(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// How often a store that lacks the request is asked again, because it may have been upgraded.
+/// How often a store that cannot list its changed buckets is asked again.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(10);
 /// Up to this many links can poll and keep reads open at little cost.
 const FEW_LINKS: usize = 32;
@@ -194,11 +194,7 @@ impl Activity {
                     token = found.token;
                     (Mode::Following, BATCHING_PAUSE)
                 }
-                Ok(None) if store.external().is_some() => (Mode::Polling, UNSUPPORTED_PAUSE),
-                Ok(None) => {
-                    worker::postpone("until the store is upgraded");
-                    (Mode::Polling, UNSUPPORTED_PAUSE)
-                }
+                Ok(None) => (Mode::Polling, UNSUPPORTED_PAUSE),
                 Err(error) => {
                     worker::fail("Cannot list the changed buckets of the local store; will retry.", error);
                     (Mode::Failing, RETRY_PAUSE)

@@ -81,7 +81,7 @@ impl PeerHandle {
             },
             last_error: self.failure.borrow().clone().map(String::from),
             dialect: None,
-            lacks: connection.iter().flat_map(|c| c.lacks()).chain(store_lacks).map(String::from).collect(),
+            lacks: store_lacks.map(String::from).collect(),
         }
     }
 }

@@ -366,8 +366,8 @@ pub(crate) fn bindings(status: &PeerStatus) -> impl Iterator<Item = (&String, &B
 /// Why the local store did not answer a request about shared buckets.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
-    #[error("the store does not support site replication; upgrade it")]
-    TooOld,
+    #[error("the store does not support site replication")]
+    Unsupported,
     #[error("the store gave an unexpected response")]
     Unexpected,
     #[error(transparent)]
@@ -411,6 +411,11 @@ impl Members {
     }
 
     async fn send(&self, request: Request) -> Result<Response, StoreError> {
-        self.provisioning.as_ref().ok_or(StoreError::TooOld)?.share_buckets(request).await?.ok_or(StoreError::TooOld)
+        self.provisioning
+            .as_ref()
+            .ok_or(StoreError::Unsupported)?
+            .share_buckets(request)
+            .await?
+            .ok_or(StoreError::Unsupported)
     }
 }

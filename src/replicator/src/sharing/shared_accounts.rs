@@ -110,7 +110,7 @@ impl SharedAccounts {
         }
     }
 
-    /// Sends the store a request about shared accounts. Returns `None` if the store is external or too old.
+    /// Sends the store a request about shared accounts. Returns `None` if the store is external.
     async fn share(&self, request: Request) -> Result<Option<Response>> {
         let Some(store) = &self.store else { return Ok(None) };
         match store.share(sharing::Request::Members(request)).await? {
@@ -120,7 +120,7 @@ impl SharedAccounts {
     }
 
     async fn ask(&self, request: Request) -> Result<Response> {
-        self.share(request).await?.context("the store cannot share its accounts; upgrade it")
+        self.share(request).await?.context("the store cannot share its accounts")
     }
 
     /// Answers a member's poll. The consent is checked again after the store has waited for a change.

@@ -126,7 +126,7 @@ impl SiteSync {
                 (worker, revision) = (None, None);
                 listings.end(begun);
                 match self.members.configure().await {
-                    Ok(()) | Err(StoreError::TooOld) => listings.wanted().await,
+                    Ok(()) | Err(StoreError::Unsupported) => listings.wanted().await,
                     Err(_) => _ = timeout(10 * RETRY_PAUSE, listings.wanted()).await,
                 }
                 continue;
@@ -164,7 +164,7 @@ impl SiteSync {
             Ok(None) => return GATHER_MIN,
             Err(error) => {
                 // Such a store has no shared buckets to wait for.
-                if matches!(error, StoreError::TooOld) && self.members.is_loading() {
+                if matches!(error, StoreError::Unsupported) && self.members.is_loading() {
                     self.published.send_modify(|_| self.members.is_loading.store(false, Ordering::SeqCst));
                 }
                 worker::fail("Cannot list the shared buckets; their links stay as they are.", error);

@@ -39,7 +39,7 @@ impl TeamKeys {
         service
     }
 
-    /// Applies all resources of this site, without waiting for a peer. Returns `None` if the store is external or too old.
+    /// Applies all resources of this site, without waiting for a peer. Returns `None` if the store is external.
     ///
     /// # Errors
     /// The store's error. The change may still take effect, and is safe to repeat.
@@ -55,7 +55,7 @@ impl TeamKeys {
         match self.ask(Request::Revoke(revocations)).await {
             Ok(Some(Response::Keys(keys))) => Ok(keys),
             Err(error) if !only_lists => Err(error),
-            // A store of the previous release does not know the request.
+            // An external store has no such keys, and a failed listing must not stop the other work on teams.
             _ => Ok(BucketKeys::new()),
         }
     }
@@ -88,7 +88,7 @@ impl TeamKeys {
         match self.ask(Request::Answer { peer: caller.peer, message }).await {
             Ok(Some(Response::Receipt(receipt))) => Ok(Some(receipt)),
             Ok(Some(_)) => Ok(None),
-            Ok(None) => Err(CallError::Refused("the peer's store is external, or needs an upgrade".into())),
+            Ok(None) => Err(CallError::Refused("the peer's store is external".into())),
             Err(error) => Err(CallError::Unavailable(error.to_string())),
         }
     }
@@ -111,7 +111,7 @@ impl TeamKeys {
     /// Sends one message, and returns whether the peer's state has changed.
     async fn exchange(&self, peer: &str) -> anyhow::Result<bool> {
         let Some(Response::Message(message)) = self.ask(Request::Next { peer: peer.to_owned() }).await? else {
-            bail!("the store does not support teams' keys; upgrade it");
+            bail!("the store does not support teams' keys");
         };
         let receipt: Option<Receipt> = self.channel.call(peer, TOPIC, &message, CALL_LIMIT).await?;
         let Some(receipt) = receipt else { return Ok(false) };

@@ -116,7 +116,7 @@ async fn send(store: &dyn Store, list: Option<Destinations>) -> Duration {
     };
     match store.set_destinations(list).await {
         Ok(()) => REFRESH_INTERVAL,
-        // An older store does not know the request.
+        // A store that keeps no replication status refuses the request.
         Err(e @ store::Error::Invalid(_)) => {
             worker::postpone(e);
             REFRESH_INTERVAL

@@ -176,7 +176,7 @@ pub(crate) async fn hides_late_writes(
     }
 
     match RecoverableData(store).incarnations(bucket).await {
-        // An older store has no windows.
+        // An external store has no windows.
         Err(Error::Invalid(_)) => Ok(false),
         all => Ok(all?.last().is_some_and(|it| it.complete_since_millis.is_some())),
     }

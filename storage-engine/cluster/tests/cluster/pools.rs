@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
-use storage_cluster::admin::{Command, PoolCommand};
+use storage_cluster::admin::Command;
 use storage_cluster::{LayoutError, Member, NotReady, PoolLayout, PoolSettings, Topology};
 use storage_drive::folder;
 use storage_object::Objects;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use storage_api::serve::ApiSettings;
-use storage_cluster::admin::{self, Command, CommandError, PoolCommand};
+use storage_cluster::admin::{self, Command, CommandError};
 use storage_cluster::{ClusterHandle, ClusterNode, ClusterSettings, Member, PROTOCOLS, PoolSettings, Protocols};
 use storage_core::clock::{Clock, SystemClock};
 use storage_core::identity::IdentityFiles;
@@ -331,11 +331,6 @@ impl Cluster {
     pub async fn command(&self, node: usize, command: Command) -> Result<ClusterReport, CommandError> {
         let address = self.network.borrow().ports[node].unwrap().to_string();
         admin::send(&address, self.configurations[node].files.clone(), command).await
-    }
-
-    pub async fn pool_command(&self, node: usize, command: PoolCommand) -> Result<ClusterReport, CommandError> {
-        let address = self.network.borrow().ports[node].unwrap().to_string();
-        admin::send_for_pools(&address, self.configurations[node].files.clone(), command).await
     }
 
     pub async fn until(&self, what: &str, holds: impl Fn() -> bool) {

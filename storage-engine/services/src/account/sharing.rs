@@ -1,10 +1,8 @@
 //! The store's side of sharing accounts with peers. The replicators only carry its messages.
 //!
-//! The receiving store polls with the digests of its copy, and gets the `partitions` that differ. A peer on an earlier release
-//! gets one `offer` instead. Both stores report a copy that is not known to be current (`freshness`). All of this state is in
-//! memory, so the first poll after a restart transfers everything.
+//! The receiving store polls with the digests of its copy, and gets the `partitions` that differ. Both stores report a copy that is
+//! not known to be current (`freshness`). All of this state is in memory, so the first poll after a restart transfers everything.
 mod freshness;
-mod offer;
 mod partitions;
 
 use super::entry::{Id, Kind};
@@ -12,10 +10,8 @@ use super::follow::source_of_peer;
 pub use super::namesakes::{Namesakes, UserDigests};
 use super::reconcile::membership::with_homes;
 pub use super::recreated::grantees_of_policy;
-use super::table::Table;
-use super::{AccountRequest, Accounts, ManagedAccounts, grants, members};
+use super::{AccountRequest, Accounts, grants, members};
 use freshness::Freshness;
-use offer::Offers;
 use parking_lot::Mutex;
 use partitions::Partitions;
 pub use partitions::{Poll, Update};
@@ -43,10 +39,6 @@ pub enum Request {
     Take { peer: String, update: Update },
     /// Records the result of a refresh.
     Refreshed { peer: String, error: Option<String> },
-    /// Returns the name of the policy that a peer on an earlier release has if it applied the last offer.
-    Marker { peer: String },
-    /// Returns the accounts for such a peer. `has_marker` is `None` if the peer could not be asked.
-    Offer { peer: String, has_marker: Option<bool> },
     /// Returns the digests of the named users, or of all users, for a peer to compare.
     Digest { names: Option<BTreeSet<String>> },
     /// Compares the users of a peer with those of this store.
@@ -70,8 +62,6 @@ pub enum Response {
     Incomplete,
     Poll(Poll),
     Update(Update),
-    Marker(String),
-    Offer(ManagedAccounts),
     Digests(Vec<UserDigests>),
     Namesakes(Namesakes),
     /// The users whose namesakes were not known before.
@@ -87,7 +77,6 @@ pub(super) struct State {
     /// This site's shared accounts in partitions, and the revision from which they were built.
     own: Mutex<Option<(u64, Arc<Partitions>)>>,
     copies: tokio::sync::Mutex<BTreeMap<String, Received>>,
-    offers: Mutex<BTreeMap<String, Offers>>,
 }
 
 /// The accounts of one peer, as it sent them.
@@ -184,14 +173,13 @@ impl Accounts {
 /// Those of [`Accounts::carry_out`].
 pub async fn share_accounts(accounts: &Accounts, request: Request) -> Result<Response, Error> {
     accounts.load().await?;
-    let State { freshness, copies, offers, .. } = &accounts.sharing;
+    let State { freshness, copies, .. } = &accounts.sharing;
     let now = Instant::now();
     let response = match request {
         Request::Members(request) => return Box::pin(members::answer(accounts, request)).await.map(Response::Members),
         Request::Grants(request) => return Box::pin(grants::answer(accounts, request)).await.map(Response::Grants),
         Request::Expect { takes, gives } => {
             copies.lock().await.retain(|peer, _| takes.contains(peer));
-            offers.lock().retain(|peer, _| gives.contains(peer));
             freshness.lock().expect(&takes, &gives, now);
             Response::Done
         }
@@ -208,18 +196,6 @@ pub async fn share_accounts(accounts: &Accounts, request: Request) -> Result<Res
         Request::Refreshed { peer, error } => {
             freshness.lock().refreshed(&peer, error, now);
             Response::Done
-        }
-        Request::Marker { peer } => {
-            offers.lock().get(&peer).and_then(Offers::unconfirmed).map_or(Response::Done, Response::Marker)
-        }
-        Request::Offer { peer, has_marker } => {
-            let mut own = accounts.own_partitions().accounts();
-            own.policies.values_mut().for_each(|policy| policy.set_as_sent(None));
-            let own = Table::of(own);
-            let site = accounts.objects.origin().to_string();
-            let (offer, problem) = offers.lock().entry(peer.clone()).or_default().next(&own, &site, has_marker, now);
-            freshness.lock().polled(&peer, problem, now);
-            Response::Offer(offer)
         }
         Request::Digest { names } => {
             let (declared, table) = accounts.snapshot();

@@ -3,7 +3,7 @@ use super::ReadinessCheck;
 use crate::setup::error::Error;
 use crate::setup::replication::decide::with_texts;
 use crate::setup::replication::side::{Remote, Side};
-use crate::setup::{bytes, is_unknown_question, unexpected};
+use crate::setup::{bytes, unexpected};
 use futures::{StreamExt, TryStreamExt, stream};
 use isthmus_rule::PeerDoc;
 use isthmus_rule::index::Index;
@@ -15,8 +15,6 @@ use storage_s3::provision::settings::BucketSettings;
 pub(in crate::setup) const BUCKETS_MAX: usize = 1_000;
 /// The number of buckets whose settings are read from the local store concurrently.
 const READS_AT_ONCE: usize = 16;
-/// The number of concurrent requests to an earlier release, which needs one for each bucket.
-const REQUESTS_AT_ONCE: usize = 4;
 
 /// The request. Its response has one [`Remote`] per bucket, with nothing but the bucket's settings.
 #[derive(Serialize, Deserialize)]
@@ -40,11 +38,6 @@ impl ReadinessCheck<'_> {
         buckets: Vec<String>,
     ) -> Result<Vec<Remote>, Error> {
         let answer = self.local.exchange(peer, bytes(&Request { describe_buckets: buckets.clone() })).await?;
-        if is_unknown_question(&answer) {
-            let sides = stream::iter(buckets)
-                .map(|bucket: String| async move { self.local.replication().remote_side(peer, &bucket).await });
-            return Ok(sides.buffered(REQUESTS_AT_ONCE).boxed().collect().await);
-        }
         let sides = serde_json::from_slice::<Vec<Remote>>(&answer).ok().filter(|sides| sides.len() == buckets.len());
         sides.ok_or_else(|| unexpected(&answer, &peer.name))
     }

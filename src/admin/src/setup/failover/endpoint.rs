@@ -5,7 +5,7 @@ use super::ReadinessCheck;
 use super::readiness::{Gap, GapKind};
 use crate::setup::error::Error;
 use crate::setup::replication::verdict::Difference;
-use crate::setup::{bytes, is_unknown_question, unexpected};
+use crate::setup::{bytes, unexpected};
 use isthmus_rule::PeerDoc;
 use serde::{Deserialize, Serialize};
 use storage_s3::provision::endpoint::EndpointSettings;
@@ -25,10 +25,6 @@ impl ReadinessCheck<'_> {
     pub(in crate::setup) async fn endpoint_gaps(self, peer: &PeerDoc) -> Result<Vec<Gap>, Error> {
         let request = Request { compare_endpoint: self.endpoint_settings().await? };
         let answer = self.local.exchange(peer, bytes(&request)).await?;
-        if is_unknown_question(&answer) {
-            let why = format!("{} runs an older version, which does not compare its S3 endpoint", peer.name);
-            return Err(Error::Unsupported(why));
-        }
         let gaps = serde_json::from_slice::<Vec<Gap>>(&answer).ok().filter(|gaps| gaps.len() <= GAPS_MAX);
         gaps.ok_or_else(|| unexpected(&answer, &peer.name))
     }
@@ -49,7 +45,7 @@ impl ReadinessCheck<'_> {
             None => None,
         };
         let site = self.local.own()?.site_id;
-        settings.ok_or_else(|| Error::Unsupported(format!("the store of {site} is external or runs an older version")))
+        settings.ok_or_else(|| Error::Unsupported(format!("the store of {site} is external")))
     }
 }
 

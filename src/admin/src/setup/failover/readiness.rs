@@ -77,7 +77,7 @@ impl ReadinessCheck<'_> {
             links.map(|(rule, to)| (rule.bucket.clone(), to.bucket.clone())).collect();
         let mut found = Readiness::default();
         let Some(list) = self.local.provision(ProvisionRequest::List).await? else {
-            found.unknown.push("the local store runs an older version".into());
+            found.unknown.push("the local store does not list its buckets".into());
             return Ok(found);
         };
         let index = Index::of(&rules);
@@ -141,7 +141,7 @@ impl ReadinessCheck<'_> {
         let Some(own) = own else { return Ok(Vec::new()) };
         match theirs {
             Remote::Shared(side) if side.bucket.as_ref().is_some_and(|theirs| theirs.owner.is_none()) => {
-                Err(Error::Unsupported(format!("the store of {name} is external or runs an older version")))
+                Err(Error::Unsupported(format!("the store of {name} is external")))
             }
             // An external store describes only versioning and Object Lock here, so its other settings would seem absent.
             Remote::Shared(side) if own.owner.is_none() && own.digests.is_empty() => {
@@ -152,7 +152,7 @@ impl ReadinessCheck<'_> {
             }
             Remote::Shared(side) => Ok(bucket_gaps(bucket, &own, side.bucket.as_ref())),
             Remote::Unshared => Err(Error::Denied(format!("{name} has no grant for bucket {there}"))),
-            Remote::Older => Err(Error::Unsupported(format!("{name} runs an older version"))),
+            Remote::Older => Err(Error::unexpected_response(name)),
             Remote::Unreachable(why) => Err(Error::Unreachable(isthmus_support::words::printable(&why))),
         }
     }
@@ -164,8 +164,8 @@ impl ReadinessCheck<'_> {
         let mut gaps = Vec::new();
         for asked in own.chunks(FINGERPRINTS_MAX) {
             let question = Question::Compare { salt: salt.clone(), fingerprints: asked.to_vec() };
-            let Some(Answer::Compared(states)) = self.local.ask_if_known(peer, &question).await? else {
-                return Err(Error::Unsupported(format!("{} runs an older version", peer.name)));
+            let Answer::Compared(states) = self.local.ask(peer, &question).await? else {
+                return Err(Error::unexpected_response(&peer.name));
             };
             gaps.extend(states.into_iter().filter_map(|(index, state)| {
                 let Fingerprint { kind, name, .. } = asked.get(index)?;
@@ -179,7 +179,7 @@ impl ReadinessCheck<'_> {
         let answer = self.local.provision(ProvisionRequest::Fingerprints { salt: salt.into() }).await?;
         let site = self.local.own()?.site_id;
         let answer: ProvisionAnswer =
-            answer.ok_or_else(|| Error::Unsupported(format!("the store of {site} runs an older version")))?;
+            answer.ok_or_else(|| Error::Unsupported(format!("the store of {site} cannot compare its accounts")))?;
         Ok(answer.fingerprints)
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use storage_core::shared_buckets::{Request, Response};
 
-/// The field of an offer that has the history window in days. Earlier releases ignore it.
+/// The field of an offer that has the history window in days.
 pub(in crate::setup) const HISTORY_FIELD: &str = "history_days";
 /// The field of an offer that has the recovery window in days.
 pub(in crate::setup) const RECOVERY_WINDOW_FIELD: &str = "recovery_days";

@@ -177,7 +177,7 @@ impl Half<'_> {
         match self.local.provision(ProvisionRequest::Change(Box::new(change))).await? {
             Some(_) => Ok(changed),
             None => Err(Error::Unsupported(format!(
-                "the store of {site} runs an older version and cannot set up {}; upgrade it, or do that with an S3 client",
+                "the store of {site} cannot set up {}; do that with an S3 client",
                 changed.join(", ")
             ))),
         }

@@ -27,23 +27,15 @@ impl Replication<'_> {
         Ok(Answer::Described(is_shared.then(|| Box::new(side))))
     }
 
-    /// Answers a peer that wants to send a bucket here. Earlier releases send no proposal (the options of their command).
-    pub(in crate::setup) async fn take(
-        self,
-        peer: &str,
-        bucket: &str,
-        object_lock: bool,
-        proposal: Option<Proposal>,
-    ) -> Result<Answer, Error> {
+    /// Answers a peer that wants to send a bucket here.
+    pub(in crate::setup) async fn take(self, peer: &str, bucket: &str, proposal: Proposal) -> Result<Answer, Error> {
         let _turn = self.local.turn.lock().await;
         let half = self.half(peer, bucket)?;
-        let is_older = proposal.is_none();
-        let settings = BucketSettings { object_lock, ..BucketSettings::default() };
-        let Proposal { terms, settings: theirs } = proposal.unwrap_or(Proposal { terms: Terms::default(), settings });
+        let Proposal { terms, settings: theirs } = proposal;
         let wanted = Terms { receive: true, ..terms.mirrored() };
-        let (decision, here) = decide_request(&half, &wanted, Some(&theirs), half.peer.offers).await?;
+        let (decision, here) = decide_request(&half, &wanted, &theirs, half.peer.offers).await?;
         match decision {
-            Decision::NeedsConsent => return needs_consent(&half, &wanted, is_older),
+            Decision::NeedsConsent => return Ok(needs_consent(&half)),
             Decision::AlreadyAgreed => return Ok(Answer::Done { files: Vec::new() }),
             Decision::Create | Decision::Consented => {}
         }
@@ -52,39 +44,31 @@ impl Replication<'_> {
         half.check(&here, &wanted, &source).await?;
         let mut files = half.change_bucket(&here, &source, Mode::Apply).await?;
         if decision == Decision::Create {
-            // An earlier version does not say in its Offer whether a SendBack follows.
-            let allowed = Terms { send: wanted.send || is_older, ..wanted.clone() };
-            half.record_consent(&half.read().await?, &allowed, AFTER_CREATION_MILLIS)?;
+            half.record_consent(&half.read().await?, &wanted, AFTER_CREATION_MILLIS)?;
         }
         files.extend(half.change_grant(&here, &wanted, Mode::Apply).await?);
         // This only switches the mode of an existing rule. A new rule must wait for the SendBack.
         files.extend(half.change_rules(&here, &Terms { send: false, ..wanted.clone() }, Mode::Apply).await?);
-        let needs_send_back = match is_older {
-            true => here.consent.as_ref().is_none_or(|consent| consent.send),
-            false => wanted.send && !here.sends(wanted.version_deletes),
-        };
+        let needs_send_back = wanted.send && !here.sends(wanted.version_deletes);
         if !needs_send_back {
             half.remove_consent()?;
         }
         Ok(Answer::Done { files })
     }
 
-    /// Answers a peer that wants this site to send a bucket to it. Earlier releases send no proposal (the options of
-    /// their command).
+    /// Answers a peer that wants this site to send a bucket to it.
     pub(in crate::setup) async fn send_back(
         self,
         peer: &str,
         bucket: &str,
-        proposal: Option<Proposal>,
+        proposal: Proposal,
     ) -> Result<Answer, Error> {
         let _turn = self.local.turn.lock().await;
         let half = self.half(peer, bucket)?;
-        // An earlier version asks for this only as the second half of `--with`.
-        let asked = proposal.as_ref().map_or(Terms { send: true, ..Terms::default() }, |it| it.terms.clone());
-        let wanted = Terms { send: true, ..asked.mirrored() };
-        let (decision, here) = decide_request(&half, &wanted, proposal.as_ref().map(|it| &it.settings), false).await?;
+        let wanted = Terms { send: true, ..proposal.terms.mirrored() };
+        let (decision, here) = decide_request(&half, &wanted, &proposal.settings, false).await?;
         match decision {
-            Decision::NeedsConsent | Decision::Create => return needs_consent(&half, &wanted, proposal.is_none()),
+            Decision::NeedsConsent | Decision::Create => return Ok(needs_consent(&half)),
             Decision::AlreadyAgreed => return Ok(Answer::Done { files: Vec::new() }),
             Decision::Consented => {}
         }
@@ -102,12 +86,12 @@ impl Replication<'_> {
 async fn decide_request(
     half: &Half<'_>,
     wanted: &Terms,
-    theirs: Option<&BucketSettings>,
+    theirs: &BucketSettings,
     may_create: bool,
 ) -> Result<(Decision, Side), Error> {
     half.check_active()?;
     let here = half.read().await?;
-    let decision = decide(wanted, &here, theirs, may_create);
+    let decision = decide(wanted, &here, Some(theirs), may_create);
     // A peer that may create buckets finds out anyway that this name is taken, so it is spared a command that would fail.
     if decision != Decision::NeedsConsent || may_create {
         half.check_not_reserved().await?;
@@ -115,22 +99,15 @@ async fn decide_request(
     if matches!(decision, Decision::Create | Decision::Consented) {
         half.check_no_conflict().await?;
     }
-    if let (Some(own), Some(theirs), true) = (&here.bucket, theirs, decision != Decision::NeedsConsent) {
+    if decision != Decision::NeedsConsent
+        && let Some(own) = &here.bucket
+    {
         check_compatible(half.bucket, wanted, [(&half.local.own()?.site_id, own), (&half.peer.site_id, theirs)])?;
     }
     Ok((decision, here))
 }
 
-/// The refusal that names the command to run at this site. An earlier version can only print a text.
-fn needs_consent(half: &Half<'_>, wanted: &Terms, is_older: bool) -> Result<Answer, Error> {
-    let Half { local, peer, bucket } = half;
-    if !is_older {
-        return Ok(Answer::NeedsConsent { known_as: peer.name.clone() });
-    }
-    let site = local.own()?.site_id;
-    let command = wanted.command(bucket, &peer.name);
-    Err(Error::Denied(format!(
-        "{site} has not allowed replication of bucket {bucket} with these options. Run this at {site}, then try \
-         again:\n\n{command}"
-    )))
+/// The refusal with which the peer can name the command to run at this site.
+fn needs_consent(half: &Half<'_>) -> Answer {
+    Answer::NeedsConsent { known_as: half.peer.name.clone() }
 }

@@ -6,7 +6,7 @@ use crate::setup::resources::stored::RULE;
 use isthmus_rule::site_replication::ordering::Choices;
 use serde::{Deserialize, Serialize};
 
-/// Asks whether a site can publish changes in batches. An older release refuses the request.
+/// Asks whether a site can publish changes in batches.
 #[derive(Serialize, Deserialize)]
 pub(in crate::setup) struct Request {
     pub publishes_batches: bool,

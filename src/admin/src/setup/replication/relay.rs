@@ -6,7 +6,7 @@ use super::Replication;
 use crate::setup::error::Error;
 use crate::setup::message::is_site;
 use crate::setup::resources::stored::RULE;
-use crate::setup::{bytes, is_unknown_question, unexpected};
+use crate::setup::{bytes, unexpected};
 use isthmus_backend::audit::PendingEntry;
 use isthmus_report::Kind;
 use isthmus_rule::site_replication::{is_generated, members};
@@ -125,9 +125,6 @@ impl Replication<'_> {
         let exchange = self.local.exchange(peer, bytes(offer));
         let answer = tokio::time::timeout(ANSWER_MAX, exchange).await;
         let answer = answer.map_err(|_| Error::Unreachable(format!("{} did not answer", peer.name)))??;
-        if is_unknown_question(&answer) {
-            return Err(Error::Unsupported(format!("{} runs an older version", peer.name)));
-        }
         serde_json::from_slice(&answer).map_err(|_| unexpected(&answer, &peer.name))
     }
 

@@ -10,7 +10,7 @@
 use super::Replication;
 use super::consent::VALID_MILLIS;
 use super::decide::{check_compatible, to_copy, with_texts};
-use super::finish::{HISTORY_FIELD, RECOVERY_WINDOW_FIELD, creation_change, versioning_change};
+use super::finish::{HISTORY_FIELD, RECOVERY_WINDOW_FIELD};
 use super::half::Half;
 use super::side::{Remote, Side};
 use super::terms::{Copyable, Terms};
@@ -20,13 +20,9 @@ use crate::setup::message::{Answer, Proposal, Question, is_resource_name};
 use crate::setup::read;
 use crate::setup::requests::Replicated;
 use crate::setup::resources::documents::Mode;
-use isthmus_backend::Store;
 use isthmus_rule::PeerDoc;
 use storage_s3::provision::settings::BucketSettings;
 
-/// Versions on one page of the search for null versions, and the most pages that it reads within a command's timeout.
-const PAGE_VERSIONS: usize = 1000;
-const PAGES_MAX: usize = 100;
 /// The setting that a store reports only for a bucket whose ACLs are enabled.
 pub(in crate::setup) const ACLS_ENABLED: &str = "ownership controls";
 
@@ -40,10 +36,9 @@ impl Replication<'_> {
 
     /// Asks a peer for the state of a bucket's replication there.
     pub(in crate::setup) async fn remote_side(self, peer: &PeerDoc, bucket: &str) -> Remote {
-        match self.local.ask_if_known(peer, &Question::Describe { bucket: bucket.into() }).await {
-            Ok(Some(Answer::Described(side))) => side.map_or(Remote::Unshared, Remote::Shared),
-            Ok(Some(_)) => Remote::Unreachable(Error::unexpected_response(&peer.name).to_string()),
-            Ok(None) => Remote::Older,
+        match self.local.ask(peer, &Question::Describe { bucket: bucket.into() }).await {
+            Ok(Answer::Described(side)) => side.map_or(Remote::Unshared, Remote::Shared),
+            Ok(_) => Remote::Unreachable(Error::unexpected_response(&peer.name).to_string()),
             Err(error) => Remote::Unreachable(error.to_string()),
         }
     }
@@ -149,7 +144,6 @@ impl<'a> Command<'a> {
 
     pub async fn run(&mut self) -> Result<(), Error> {
         let terms = self.terms;
-        let peer = self.half.peer.name.clone();
         self.check_buckets()?;
         if !self.here.fulfils(terms) {
             self.half.check_no_conflict().await?;
@@ -157,12 +151,6 @@ impl<'a> Command<'a> {
         match self.there {
             Remote::Unreachable(_) if terms.send && self.here.fulfils(terms) => return Ok(()),
             Remote::Unreachable(why) if terms.send => return Err(Error::Unreachable(why.clone())),
-            Remote::Older if terms.send && terms.version_deletes && !self.here.fulfils(terms) => {
-                return Err(Error::Unsupported(format!(
-                    "{peer} runs an older version and cannot be asked to accept permanent deletes; upgrade it, or set versionDeletes in the rule and in its inbound entry by hand"
-                )));
-            }
-            Remote::Older if terms.send && self.here.fulfils(terms) && !terms.receive => return Ok(()),
             _ => {}
         }
         self.half.check(self.here, terms, &self.pulled).await?;
@@ -189,7 +177,7 @@ impl<'a> Command<'a> {
     }
 
     fn can_ask_peer(&self) -> bool {
-        !matches!(self.there, Remote::Older | Remote::Unreachable(_))
+        !matches!(self.there, Remote::Unreachable(_))
     }
 
     /// Whether the bucket has ACLs enabled at either site.
@@ -225,9 +213,6 @@ impl<'a> Command<'a> {
             Answer::NeedsConsent { known_as } => return Err(Error::Denied(self.wait_for_peer(&known_as).await?)),
             _ => return Err(Error::unexpected_response(&peer.name)),
         }
-        if *self.there == Remote::Older && self.here.rules.is_empty() {
-            self.check_older_peer().await?;
-        }
         Ok(())
     }
 
@@ -258,26 +243,6 @@ impl<'a> Command<'a> {
         })
     }
 
-    /// Checks that a peer on an earlier release cannot lose data. It would overwrite its object if both buckets hold the key from
-    /// before versioning.
-    async fn check_older_peer(&self) -> Result<(), Error> {
-        let Half { local, peer, bucket } = &self.half;
-        let peer = &peer.name;
-        let changed = &self.done.there;
-        let was_versioned = match PeerBucket::of_changes(changed, bucket) {
-            PeerBucket::Created => return Ok(()),
-            PeerBucket::VersioningEnabled => false,
-            PeerBucket::Unchanged => self.here.is_versioned(),
-        };
-        if was_versioned && !may_have_null_versions(&*local.store, bucket).await? {
-            return Ok(());
-        }
-        let changed = if changed.is_empty() { "nothing".into() } else { changed.join(", ") };
-        Err(Error::Unsupported(format!(
-            "bucket {bucket} already exists at {peer}, which runs an older version that overwrites objects written before versioning was enabled. No rule was written; upgrade {peer} first. Changed at {peer}: {changed}"
-        )))
-    }
-
     /// Creates or changes the local bucket, and grants the peer access to it.
     async fn open(&mut self) -> Result<(), Error> {
         let _turn = self.half.local.turn.lock().await;
@@ -292,8 +257,11 @@ impl<'a> Command<'a> {
     async fn ask_to_send(&mut self) -> Result<(), Error> {
         let Half { local, peer, bucket } = &self.half;
         let mut known_as = local.own()?.site_id;
-        // An earlier version would send any bucket without its administrator's consent, so `--from` does not ask it.
-        if self.terms.send || self.can_ask_peer() {
+        if let Remote::Unreachable(why) = self.there
+            && !self.terms.send
+        {
+            self.done.peer_error = Some(why.clone());
+        } else {
             let proposal = self.proposal(with_texts(&self.offered, &Default::default()));
             let error = match local.ask(peer, &Question::SendBack { bucket: (*bucket).into(), proposal }).await {
                 Ok(Answer::Done { files }) => {
@@ -308,76 +276,18 @@ impl<'a> Command<'a> {
                 Err(error) => Some(error),
             };
             self.done.peer_error = error.map(|error| error.to_string());
-        } else if let Remote::Unreachable(why) = self.there {
-            self.done.peer_error = Some(why.clone());
-        } else {
-            self.done.peer_error =
-                Some("the peer runs an older version that cannot report its replication state".into());
         }
         self.done.run_at_peer = Some(self.mirrored_command(&known_as)?);
         Ok(())
     }
 
-    fn proposal(&self, settings: BucketSettings) -> Option<Proposal> {
-        (*self.there != Remote::Older).then(|| Proposal { terms: self.terms.clone(), settings })
+    fn proposal(&self, settings: BucketSettings) -> Proposal {
+        Proposal { terms: self.terms.clone(), settings }
     }
 
     /// The command for the peer. The user pastes it into a shell, so the name that the peer supplied is validated.
     fn mirrored_command(&self, known_as: &str) -> Result<String, Error> {
         let name = if is_resource_name(known_as) { known_as.into() } else { self.half.local.own()?.site_id };
-        let mut terms = self.terms.mirrored();
-        if *self.there == Remote::Older {
-            // An earlier version has neither flag.
-            terms = Terms { version_deletes: false, copy: Default::default(), ..terms };
-        }
-        Ok(terms.command(self.half.bucket, &name))
-    }
-}
-
-/// What a peer did to its bucket when it accepted an offer.
-#[derive(Debug, PartialEq, Eq)]
-enum PeerBucket {
-    Created,
-    VersioningEnabled,
-    Unchanged,
-}
-
-impl PeerBucket {
-    /// Reads the list of changes that an older peer sends for display, which is all that it reports about its bucket.
-    fn of_changes(changes: &[String], bucket: &str) -> PeerBucket {
-        if changes.contains(&creation_change(bucket)) {
-            PeerBucket::Created
-        } else if changes.contains(&versioning_change(bucket)) {
-            PeerBucket::VersioningEnabled
-        } else {
-            PeerBucket::Unchanged
-        }
-    }
-}
-
-/// Whether a bucket holds versions written without versioning; also true if it is too large to find out quickly.
-async fn may_have_null_versions(store: &dyn Store, bucket: &str) -> Result<bool, Error> {
-    let mut after = None;
-    for _ in 0..PAGES_MAX {
-        let page = store.list_versions(bucket, after, PAGE_VERSIONS).await?;
-        if page.iter().any(|version| version.id.is_null()) {
-            return Ok(true);
-        }
-        let Some(last) = page.last() else { return Ok(false) };
-        after = Some((last.key.clone(), last.id));
-    }
-    Ok(true)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_changes_of_an_older_peer_show_what_happened_to_its_bucket() {
-        let of = |change: &str| PeerBucket::of_changes(&[change.into(), "rules/peer-fra.yaml".into()], "logs");
-        assert_eq!(of("bucket logs"), PeerBucket::Created);
-        assert_eq!(of("versioning of bucket logs"), PeerBucket::VersioningEnabled);
-        assert_eq!(of("bucket logs-2"), PeerBucket::Unchanged);
+        Ok(self.terms.mirrored().command(self.half.bucket, &name))
     }
 }

@@ -75,6 +75,7 @@ pub enum Remote {
     /// The peer has not shared the bucket with this site, and does not reveal whether it exists.
     Unshared,
     /// The peer runs an older release that cannot report its replication state.
+    // No supported release is that old. The value stays because the OpenAPI document has it.
     Older,
     /// The peer did not answer, for this reason.
     Unreachable(String),

@@ -21,8 +21,6 @@ pub struct ReadBack {
 pub enum Verdict {
     /// Both sites have the required rules and write permissions, and their links have no backlog.
     Replicated,
-    /// This site's link has no backlog, but the peer runs an older release that cannot report its state.
-    Sent,
     /// Links are still sending.
     Copying { versions: u64, bytes: u64 },
     /// The existing rules or the peers' write permissions cover only a part of the bucket, for the listed reasons.
@@ -102,12 +100,7 @@ impl ReadBack {
         let own = self.here.rules.iter().filter(|_| terms.send);
         let mut links: Vec<_> = own.map(|rule| (rule, Some(since.0), String::new())).collect();
         match &self.there {
-            Remote::Older if terms.send => {}
-            Remote::Older => {
-                return Verdict::Blocked(format!(
-                    "{peer} runs an older version that cannot report whether it sends the bucket; upgrade it"
-                ));
-            }
+            Remote::Older => return Verdict::Blocked(format!("{peer} must be upgraded")),
             Remote::Unreachable(why) => return Verdict::Blocked(why.clone()),
             Remote::Shared(there) if there.is_suspended => {
                 return Verdict::Blocked(
@@ -146,7 +139,6 @@ impl ReadBack {
         }
         match backlog {
             Some((versions, bytes)) => Verdict::Copying { versions, bytes },
-            None if self.there == Remote::Older => Verdict::Sent,
             None => Verdict::Replicated,
         }
     }
@@ -182,12 +174,6 @@ impl ReadBack {
     }
 
     fn note_on_deletes(&self, terms: &Terms) -> String {
-        if self.there == Remote::Older && !self.here.fulfils(&Terms { version_deletes: true, ..terms.clone() }) {
-            let peer = &self.peer;
-            return format!(
-                "Delete markers are replicated. Their removal and permanent deletes of versions are not; upgrade {peer} first."
-            );
-        }
         let directions = self.directions(terms);
         let with_deletes = directions.iter().filter(|(from, to, _)| from.sends(true) && to.receives(true));
         let with_deletes: Vec<&str> = with_deletes.map(|(_, _, direction)| direction.as_str()).collect();
@@ -208,18 +194,9 @@ impl ReadBack {
     fn notes_on_settings(&self) -> Vec<String> {
         let peer = &self.peer;
         let Some(own) = &self.here.bucket else { return Vec::new() };
-        if self.there == Remote::Older {
-            let names = ["owner"].into_iter().chain(own.digests.keys().map(String::as_str));
-            let names = names.collect::<Vec<_>>().join(", ");
-            return vec![format!(
-                "{peer} runs an older version, so these bucket settings were neither copied nor compared: {names}."
-            )];
-        }
         let Some(theirs) = self.there.side().and_then(|side| side.bucket.as_ref()) else { return Vec::new() };
         let (Some(_), Some(owner)) = (&own.owner, &theirs.owner) else {
-            return vec![
-                "Owners and settings were not compared, because a store is external or runs an older version.".into(),
-            ];
+            return vec!["Owners and settings were not compared, because a store is external.".into()];
         };
         let all = differences(own, theirs);
         let mut notes = Vec::new();
@@ -308,7 +285,6 @@ mod tests {
     #[test]
     fn an_unread_peer_or_missing_version_deletes_prevent_replicated() {
         let verdict = |there| read(complete(), there).verdict(&both_ways(), SINCE);
-        assert_eq!(verdict(Remote::Older), Verdict::Sent);
         assert!(matches!(verdict(Remote::Unshared), Verdict::Blocked(_)));
         assert!(matches!(verdict(Remote::Unreachable("down".into())), Verdict::Blocked(_)));
         let state = read(complete(), Remote::Shared(Box::new(complete())));

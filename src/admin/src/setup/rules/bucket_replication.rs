@@ -313,7 +313,7 @@ async fn offer(source: &Half<'_>, destination: &str) -> Result<(), Error> {
     let has_acls = settings.digests.contains_key(crate::setup::replication::replicate::ACLS_ENABLED);
     let command = terms.mirrored().command(destination, &local.own()?.site_id);
     let object_lock = settings.object_lock;
-    let proposal = Some(Proposal { terms, settings });
+    let proposal = Proposal { terms, settings };
     let offer = Question::Offer { bucket: destination.into(), object_lock, proposal };
     match local.ask(peer, &offer).await? {
         Answer::Done { .. } if has_acls => there.separate_namesakes().await.map(drop),

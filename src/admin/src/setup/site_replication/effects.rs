@@ -87,7 +87,7 @@ impl SiteReplication<'_> {
 
         let why = match store.share_buckets(Request::PreviewWindows { windows, named }).await {
             Ok(Some(Response::Effects(effects))) => return effects.iter().flat_map(describe).collect(),
-            Ok(_) => "the store runs an earlier release".to_owned(),
+            Ok(_) => "the store gave an unexpected response".to_owned(),
             Err(error) => error.to_string(),
         };
         vec![WindowNote::unknown(request.bucket.as_deref().unwrap_or("BUCKET"), &why)]

@@ -184,7 +184,7 @@ impl Introductions {
     async fn exchange(&self, member: &Member) {
         let ours = self.roster_for(member).await;
         let theirs = match self.channel.call(&member.peer, ROSTER_TOPIC, &ours, CALL_MAX).await {
-            Err(CallError::TooOld) => Some(Roster::default()),
+            Err(CallError::Unsupported) => Some(Roster::default()),
             answer => answer.ok(),
         };
         self.hear(&member.peer, theirs);

@@ -17,7 +17,7 @@ pub(super) struct Roster {
     pub removed_sites: Vec<String>,
     /// The other members that this one should connect to.
     pub others: Vec<Introduction>,
-    /// All other members, by site ID. It is absent if the sender takes no part, or runs an earlier release.
+    /// All other members, by site ID. It is absent if the sender takes no part.
     pub members: Option<BTreeMap<String, Listed>>,
     /// The removals and admissions, by site ID.
     pub changes: BTreeMap<String, Dates>,

@@ -3,7 +3,7 @@
 //! Every peer may ask, because a site that has stopped sharing accounts keeps them. The answer names no other key.
 use super::Users;
 use crate::setup::error::Error;
-use crate::setup::{bytes, is_unknown_question, unexpected};
+use crate::setup::{bytes, unexpected};
 use futures::future::join_all;
 use isthmus_rule::PeerDoc;
 use isthmus_rule::site_replication::members;
@@ -15,7 +15,7 @@ use storage_services::account::sharing;
 /// How long a peer may take to answer.
 pub const ANSWER_MAX: Duration = Duration::from_secs(8);
 
-/// The question to a peer. An earlier release refuses it as unknown.
+/// The question to a peer.
 #[derive(Serialize, Deserialize)]
 pub(in crate::setup) struct Request {
     pub(in crate::setup) leaked_access_key: String,
@@ -76,9 +76,6 @@ impl Users<'_> {
 
     async fn ask_about_key(self, peer: &PeerDoc, access_key: &str) -> Result<KeyAcceptance, Error> {
         let answer = self.local.exchange(peer, bytes(&Request { leaked_access_key: access_key.into() })).await?;
-        if is_unknown_question(&answer) {
-            return Err(Error::Unsupported(format!("{} runs an earlier release, which cannot be asked", peer.name)));
-        }
         serde_json::from_slice::<Reply>(&answer).map(|reply| reply.key).map_err(|_| unexpected(&answer, &peer.name))
     }
 
@@ -91,7 +88,7 @@ impl Users<'_> {
         self.wait_to_compare().await;
         let request = sharing::Request::Leaked { access_key: access_key.clone() };
         let Some(sharing::Response::ValidKeys(mut valid)) = self.share(request).await? else {
-            return Err(Error::Unsupported("its store runs an earlier release, which cannot be asked".into()));
+            return Err(Error::unexpected_response("its store"));
         };
         let accepts_key = valid.remove(&access_key);
 

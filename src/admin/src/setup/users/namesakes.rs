@@ -5,7 +5,7 @@ use super::Message;
 use super::Users;
 use crate::setup::error::Error;
 use crate::setup::replication::half::Half;
-use crate::setup::{bytes, is_unknown_question, unexpected};
+use crate::setup::{bytes, unexpected};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use storage_s3::provision::settings::{BucketSettings, Copyable};
@@ -68,8 +68,7 @@ impl Half<'_> {
         Ok(names.iter().map(|name| format!("ACL exception for {name} (a different user at {peer})")).collect())
     }
 
-    /// Compares the named users, or all of them for the sake of ACLs. Finds nothing if a store is external, or if a site
-    /// runs an earlier release.
+    /// Compares the named users, or all of them for the sake of ACLs. Finds nothing if a store is external.
     async fn compare_users(&self, names: Option<BTreeSet<String>>) -> Result<Compared, Error> {
         let Half { local, peer, bucket } = self;
         let mut all = Compared::default();
@@ -78,9 +77,6 @@ impl Half<'_> {
         for users in batches {
             let question = Message::CompareUsers(Comparison { bucket: (*bucket).into(), users, applies_to_acls });
             let answer = local.exchange(peer, bytes(&question)).await?;
-            if is_unknown_question(&answer) {
-                break;
-            }
             let Ok(Message::UsersCompared(compared)) = serde_json::from_slice(&answer) else {
                 return Err(unexpected(&answer, &peer.name));
             };

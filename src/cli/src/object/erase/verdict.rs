@@ -51,10 +51,6 @@ pub(super) fn judge(answer: &Result<RemovalStep, Error>, is_done: bool, command:
         }
         _ if !sum.remaining.is_empty() => (Verdict::Remains, sum.remaining.join("; ")),
         (_, found) if !is_done => (Verdict::Planned, found),
-        (_, found) if sum.now_millis.is_none() => {
-            let left = "its release leaves metadata, tags and refused uploads on the drives";
-            (Verdict::Remains, format!("it has erased {found}, but {left}; upgrade it, and repeat the command"))
-        }
         (true, found) => (Verdict::Erased, format!("{found}; the data, metadata and tags have left the drives")),
         (false, _) => (Verdict::Absent, "it has no such version, and its drives were checked".into()),
     };
@@ -76,7 +72,6 @@ mod tests {
             (one.clone(), Verdict::Erased),
             (RemovalStep { uploads: 1, ..nothing.clone() }, Verdict::Erased),
             (nothing.clone(), Verdict::Absent),
-            (RemovalStep { now_millis: None, ..one.clone() }, Verdict::Remains),
             (RemovalStep { locked: 1, ..one.clone() }, Verdict::Remains),
             (RemovalStep { remaining: vec!["A tier is down.".into()], ..one }, Verdict::Remains),
             (RemovalStep { needs_administrator: true, remnants: 1, ..nothing }, Verdict::Remains),

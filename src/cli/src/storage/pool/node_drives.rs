@@ -79,16 +79,11 @@ fn directories_by_node(all: &[Member], patterns: &[String]) -> Result<BTreeMap<S
     Ok(directories)
 }
 
-/// Says why this node has not accepted the pool. An earlier release closes the connection, because it lacks the command.
+/// Says why this node has not accepted the pool.
 fn explain_refusal(error: Error, report: &ClusterReport) -> Error {
-    let (name, this) = (&report.reporter, storage_core::release::name());
-    let release = report.nodes.iter().find(|node| node.name == *name).and_then(|node| node.release.as_deref());
-    match (error, release) {
-        (Error::Unknown(_), Some(release)) if release != this => Error::Refused(format!(
-            "nothing has changed: {name} runs release {release}, which does not take this command; upgrade all nodes first"
-        )),
-        (Error::Refused(why), _) => Error::Refused(format!("nothing has changed: {name}: {why}")),
-        (error, _) => error,
+    match error {
+        Error::Refused(why) => Error::Refused(format!("nothing has changed: {}: {why}", report.reporter)),
+        error => error,
     }
 }
 

@@ -46,7 +46,7 @@ impl Conductor {
             return Ok(self.site.failover.separate_canary(&group).await?);
         }
         self.switching = Some(Switching { group, before: None, id: None });
-        // Before the fault, this only shows whether the peer can force a canary. An older release refuses.
+        // Before the fault, this only shows whether the peer can force a canary.
         self.force().await.map_err(|why| Refusal::Switch(why.to_string()))?;
         self.start_switch(Some(self.site.site_id.clone())).await.map_err(|why| Refusal::Switch(why.to_string()))?;
         self.switched().await

@@ -24,8 +24,8 @@ impl Collect for Fetcher {
         let connection = self.site.connection(peer)?;
         let rules: Vec<Sending> = match channel::call_on(&connection, RULES_TOPIC, &None::<String>, PEER_TIMEOUT).await
         {
-            Err(CallError::TooOld) => {
-                tracing::warn!(peer, "A survivor runs an older release, so only what it relays is collected.");
+            Err(CallError::Unsupported) => {
+                tracing::warn!(peer, "A survivor does not list its rules, so only what it relays is collected.");
                 return Ok(());
             }
             rules => rules?,

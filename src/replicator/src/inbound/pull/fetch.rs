@@ -89,7 +89,7 @@ struct PeerDeletes<'a> {
 
 #[async_trait]
 impl Policy for PeerDeletes<'_> {
-    /// A page with the terms under which it was listed, or `None` if the peer's release cannot list its markers.
+    /// A page with the terms under which it was listed, or `None` if the peer does not list its markers.
     type Found = Option<(Copies, Listing)>;
     type Error = anyhow::Error;
 
@@ -97,7 +97,7 @@ impl Policy for PeerDeletes<'_> {
         // The connection and the bucket's settings can change between two pages.
         let mut copies = self.fetcher.copies(self.source, self.peer)?;
         let listing = match copies.hidden(rest).await {
-            Err(current::Error::Peer(CallError::TooOld)) => return Ok(Step::through(None, None)),
+            Err(current::Error::Peer(CallError::Unsupported)) => return Ok(Step::through(None, None)),
             listing => listing?,
         };
         let last_key = listing.upto.clone();
@@ -190,7 +190,7 @@ impl Fetch<'_> {
         }
         // The deletes come first, so that no deleted object is visible meanwhile.
         let mut sent = self.copy_delete_markers().boxed().await?;
-        // A peer that has no grant for this site returns only what its rules cover, and an older release nothing.
+        // A peer that has no grant for this site returns only what its rules cover.
         if !is_only_received {
             sent = vec![self.source.prefix.clone()];
         }
@@ -209,8 +209,8 @@ impl Fetch<'_> {
         own_result
     }
 
-    /// Copies the peer's delete markers that no link sends. Returns the prefixes of the peer's rules, or none if its
-    /// release is too old to report them.
+    /// Copies the peer's delete markers that no link sends. Returns the prefixes of the peer's rules, or none if it
+    /// does not report them.
     async fn copy_delete_markers(&self) -> anyhow::Result<Vec<String>> {
         let mut pages = Walk::new(PeerDeletes { fetcher: self.fetcher, source: self.source, peer: &self.peer }).pages();
         let mut rules = Vec::new();

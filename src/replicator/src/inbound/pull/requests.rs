@@ -269,7 +269,7 @@ impl Run {
     async fn fetch_incoming_rules(&self) -> anyhow::Result<Vec<Sending>> {
         let connection = self.fetcher.site.connection(&self.request.peer)?;
         let rules = channel::call_on(&connection, RULES_TOPIC, &self.request.bucket, PEER_TIMEOUT).await;
-        self.show.send_modify(|report| report.is_unsupported = matches!(rules, Err(CallError::TooOld)));
+        self.show.send_modify(|report| report.is_unsupported = matches!(rules, Err(CallError::Unsupported)));
         Ok(rules?)
     }
 

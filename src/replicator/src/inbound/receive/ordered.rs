@@ -59,7 +59,7 @@ impl SiteReceiver {
         }
         let link = self.staging_name(&caller.site, &poll.link, &bucket);
         let polled = self.store.poll_publication(Poll { link, ..poll }).await.map_err(unavailable)?;
-        let (progress, conflicts) = polled.ok_or(CallError::TooOld)?;
+        let (progress, conflicts) = polled.ok_or(CallError::Unsupported)?;
         for Conflicting(version) in conflicts {
             self.note_conflicts(&bucket, &version).await;
         }

@@ -188,7 +188,7 @@ impl Contact {
         let peer = &self.peer;
         let stall = Stall::passing("it does not report its progress");
         let (note, stall) = match error {
-            CallError::TooOld => (format!("{peer} needs an upgrade to report its progress"), None),
+            CallError::Unsupported => (format!("{peer} does not report its progress"), None),
             _ if silence < SILENCE => return,
             CallError::Unreachable(_) => (format!("{peer} is unreachable"), Some(stall)),
             CallError::Refused(_) | CallError::Unavailable(_) => {

@@ -1,6 +1,5 @@
 //! Tells the store which of this process's links are up and which barriers they have passed, and fetches its status.
 use super::{Coordination, Known, OptionLink};
-use isthmus_backend::Error;
 use isthmus_report::LinkReport;
 use isthmus_report::link::{aged_to, for_generation};
 use std::collections::BTreeMap;

@@ -49,7 +49,7 @@ pub(super) fn not_found(name: &str) -> AdminError {
 }
 
 fn old_store() -> AdminError {
-    AdminError::Conflict("failover groups need the bundled store of this release; upgrade it".into())
+    AdminError::Conflict("failover groups need the bundled store".into())
 }
 
 async fn in_time<T>(request: impl Future<Output = Result<T, store::Error>>) -> Result<T, AdminError> {
@@ -75,7 +75,7 @@ pub(super) struct Known {
     /// Why the last attempt to get ready after a forced failover has failed.
     delays: BTreeMap<String, Option<String>>,
     store_error: Option<String>,
-    /// Whether the store has listed its groups, or is too old to have any.
+    /// Whether the store has listed its groups, or cannot have any.
     is_read: bool,
 }
 

@@ -46,7 +46,7 @@ pub(super) fn disagreement(
     others.insert(own.site.clone());
     others.remove(site);
     let what = match theirs {
-        None => "has not allowed failovers, or needs an upgrade",
+        None => "has not allowed failovers",
         Some(theirs) if theirs.buckets() != own.buckets() => "has other buckets in the group",
         Some(theirs) if theirs.consent.peers != others => "has other members in the group",
         Some(_) => return None,

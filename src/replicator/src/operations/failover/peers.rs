@@ -103,7 +103,7 @@ impl Peers {
         let message = Message { incidents: Incidents::default(), ..message };
         match self.channel.call::<Message, Reply>(peer, TOPIC, &message, STATE_TIMEOUT).await {
             Ok(reply) => reply.state.is_none_or(|theirs| theirs.role(0) == Role::Active),
-            Err(error) => matches!(error, CallError::TooOld),
+            Err(error) => matches!(error, CallError::Unsupported),
         }
     }
 
@@ -130,7 +130,7 @@ impl Peers {
         let mut reply = match answer {
             Ok(reply) if reply.state.as_ref().is_none_or(|state| state.site == site) => reply,
             Ok(_) => return Err(AdminError::Conflict(format!("{site} sent the state of another site"))),
-            Err(CallError::TooOld) => Reply::default(),
+            Err(CallError::Unsupported) => Reply::default(),
             Err(error) => {
                 self.groups.note_silence(name, site);
                 return Err(match error {

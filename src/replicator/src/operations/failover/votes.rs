@@ -133,7 +133,7 @@ impl Votes {
             let checked = self.check_links(&buckets, &peers, readiness).await;
             if checked.is_err() && !switch.is_fenced {
                 for amendment in obstacles::throttle(name, &self.measure().await, &buckets, &peers) {
-                    // A store of an earlier release cannot throttle, so the switch only waits.
+                    // If the store does not throttle, the switch only waits longer.
                     _ = self.groups.amend(amendment).await;
                 }
             }

@@ -37,7 +37,7 @@ pub(super) enum Pace {
 pub(super) enum Error {
     #[error("the local store cannot list the bucket")]
     Store,
-    #[error("the peer runs an older version, so it cannot be asked about the versions of third sites")]
+    #[error("the peer cannot be asked about the versions of third sites")]
     Unsupported,
     #[error("the S3 target cannot be listed")]
     Target,
@@ -234,8 +234,8 @@ async fn add_lacking(
         origins: batch.iter().filter_map(|(class, _)| class.origin.clone()).collect(),
     };
     let answer = site.channel.call(&coverage.peer, holdings::TOPIC, &question, ANSWER_TIMEOUT).await;
-    let Answer { lacking, expected } =
-        answer.map_err(|error| if error == CallError::TooOld { Error::Unsupported } else { Error::Peer(error) })?;
+    let Answer { lacking, expected } = answer
+        .map_err(|error| if error == CallError::Unsupported { Error::Unsupported } else { Error::Peer(error) })?;
     for (class, version) in batch.iter().filter(|(_, it)| !lacking.is_empty() && lacking.contains(&fingerprint(it))) {
         let cause = if !class.origin.as_ref().is_some_and(|origin| expected.contains(origin)) {
             UnsentCause::NotRelayed

@@ -57,7 +57,7 @@ impl History {
         request: &(impl Serialize + Sync),
     ) -> Result<A, AdminError> {
         self.channel.call(peer, topic, request, PEER_TIMEOUT).await.map_err(|error| {
-            let is_lasting = matches!(error, CallError::TooOld | CallError::Refused(_));
+            let is_lasting = matches!(error, CallError::Unsupported | CallError::Refused(_));
             let cause = if is_lasting { AdminError::Conflict } else { AdminError::Unavailable };
             cause(format!("cannot read the history at {peer}: {error}"))
         })

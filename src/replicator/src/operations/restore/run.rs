@@ -440,7 +440,7 @@ impl Run {
             if self.revives_bucket() { self.site.revive_own_settings(&self.report).await } else { Vec::new() };
         for (peer, error) in failures {
             // No waiting helps with a peer that cannot or will not do it, so that only gets a warning.
-            let is_lasting = matches!(error, CallError::TooOld | CallError::Refused(_));
+            let is_lasting = matches!(error, CallError::Unsupported | CallError::Refused(_));
             if !is_lasting {
                 return Err(Obstacle::Peer(format!("{peer} has not got its own settings back yet: {error}")));
             }

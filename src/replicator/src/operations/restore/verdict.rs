@@ -54,7 +54,7 @@ impl Site {
                         break;
                     }
                     // No waiting helps with such a peer, so the report says that it was not checked.
-                    Some(Err(Error::Peer(error @ (CallError::TooOld | CallError::Refused(_))))) => {
+                    Some(Err(Error::Peer(error @ (CallError::Unsupported | CallError::Refused(_))))) => {
                         found.unchecked.push(format!("the objects at {name} were not compared: {error}"));
                         break;
                     }

@@ -285,7 +285,7 @@ fn find_incompatibilities(
     }
     if carries_lock && own.object_lock && !there.object_lock {
         let remedy = if is_shared {
-            format!("{peer} enables it within seconds, unless it needs an upgrade")
+            format!("{peer} enables it within seconds")
         } else {
             format!("run `isthmus bucket set {bucket} --object-lock` there, or set replicate.objectLock: Disabled")
         };

@@ -97,7 +97,7 @@ impl Schedule {
     async fn ask_peer(&self, connection: &Connection, (token, next_at): &mut (String, Instant)) {
         sleep_until(*next_at).await;
         let answer = timeout(PEER_TIMEOUT, connection.ask_bucket(ChangedBuckets::request(token))).await;
-        // An older peer, or one on an external store with PostgreSQL, cannot tell.
+        // A peer on an external store with PostgreSQL cannot tell.
         let changed = answer.ok().and_then(Result::ok).and_then(ChangedBuckets::from_answer);
         *next_at = Instant::now() + if changed.is_some() { EVERY } else { self.poll_interval() };
         let changed = changed.unwrap_or_default();

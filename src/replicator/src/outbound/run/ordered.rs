@@ -42,7 +42,7 @@ enum Exact {
 /// How a poll has ended.
 pub(super) enum Polled {
     Answered(PollAnswer),
-    /// The peer or its store is too old to stage changes.
+    /// The peer's store cannot stage changes, because it is external.
     CannotStage,
     /// The peer has given up the poll's run for a later one.
     RunReplaced,
@@ -52,7 +52,7 @@ impl Polled {
     fn of(result: Result<Progress, CallError>) -> Polled {
         let message = match result {
             Ok(progress) => return Polled::Answered(progress.into()),
-            Err(CallError::TooOld) => return Polled::CannotStage,
+            Err(CallError::Unsupported) => return Polled::CannotStage,
             Err(error) => error.to_string(),
         };
         match Refusal::of_message(&message) {

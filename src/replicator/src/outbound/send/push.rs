@@ -19,7 +19,6 @@ use isthmus_link::{Failure, Holdback, Outcome, Reason, Scope, Settings, Why, to_
 use isthmus_peer::client::{Connection, Error};
 use isthmus_peer::connection::INLINE_BYTES_MAX;
 use isthmus_peer::{Ack, Outgoing, Portion};
-use isthmus_report::cause::DestinationCause;
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
@@ -95,7 +94,7 @@ impl Route {
     }
 
     pub(crate) fn of_own_bucket(&self, batch: FeedBatch) -> Result<FeedBatch, store::Error> {
-        // An older store does not say which bucket the batch belongs to.
+        // Not every store says which bucket the batch belongs to.
         if batch.bucket.is_empty() || batch.bucket == self.id.bucket { Ok(batch) } else { Err(self.bucket_gone()) }
     }
 

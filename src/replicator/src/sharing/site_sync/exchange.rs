@@ -60,7 +60,8 @@ struct Setback(MemberState, String);
 
 impl From<StoreError> for Setback {
     fn from(error: StoreError) -> Self {
-        let state = if matches!(error, StoreError::TooOld) { MemberState::Unsupported } else { MemberState::Failing };
+        let state =
+            if matches!(error, StoreError::Unsupported) { MemberState::Unsupported } else { MemberState::Failing };
         Setback(state, format!("local store: {error}"))
     }
 }
@@ -69,7 +70,7 @@ impl From<CallError> for Setback {
     fn from(error: CallError) -> Self {
         let state = match error {
             CallError::Unreachable(_) => MemberState::Unreachable,
-            CallError::TooOld => MemberState::Unsupported,
+            CallError::Unsupported => MemberState::Unsupported,
             CallError::Refused(_) | CallError::Unavailable(_) => MemberState::Failing,
         };
         Setback(state, error.to_string())
@@ -222,7 +223,7 @@ impl Exchange {
         self.note_acceptance(&peer, offer.allowed, offer.windows);
         let message = self.message(Request::Answer { peer: peer.clone(), message: offer.message }).await;
         let message = message.map_err(|error| match error {
-            StoreError::TooOld => CallError::TooOld,
+            StoreError::Unsupported => CallError::Unsupported,
             other => CallError::Unavailable(format!("the peer's store: {other}")),
         })?;
         outdated.iter().for_each(|exchanges| exchanges.wake());

@@ -71,7 +71,7 @@ impl PeerWindows {
                 let entries = buckets.iter().map(|name| (name.clone(), answered.remove(name).unwrap_or_default()));
                 (Some(entries.collect()), PAUSE)
             }
-            Err(CallError::TooOld) => (None, RETRY_PAUSE),
+            Err(CallError::Unsupported) => (None, RETRY_PAUSE),
             Err(error @ CallError::Unreachable(_)) => {
                 worker::postpone(error.to_string());
                 return PAUSE;

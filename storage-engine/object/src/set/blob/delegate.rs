@@ -191,7 +191,7 @@ impl Blobs<'_> {
     ) -> Option<Box<WriteOrder>> {
         self.set.nodes.as_ref()?;
         let size_bytes = expect.size_bytes?;
-        let delegate = delegate()?;
+        delegate()?;
         let gets_files = needs_files(size_bytes, self.set.quorum.k) || size_bytes > DIRECT_BYTES_MIN;
         if !gets_files {
             return None;

@@ -211,37 +211,6 @@ async fn a_stale_copy_is_reported_at_both_sites() {
 }
 
 #[tokio::test]
-async fn a_peer_on_an_earlier_release_gets_revocations_and_what_fits() {
-    let (fra, _) = two().await;
-    let mut held = ManagedAccounts::default();
-    let mut poll = async || {
-        let marker = share_accounts(&fra, Request::Marker { peer: "ams".into() }).await.unwrap();
-        let has_marker =
-            if let Response::Marker(name) = marker { Some(held.policies.contains_key(&name)) } else { None };
-        let Ok(Response::Offer(offer)) = share_accounts(&fra, Request::Offer { peer: "ams".into(), has_marker }).await
-        else {
-            panic!()
-        };
-        // Its own accounts leave it only this much space.
-        if entry::to_json(&offer).len() < 20_000 {
-            held = offer;
-        }
-        let roster = Roster::new(&Declaration::default(), &held).unwrap();
-        assert!(roster.misfits.is_empty());
-        ["app-0", "app-1", "app-2"].map(|key| roster.secret(key, 0).is_some())
-    };
-    create(&fra, many("app", 3)).await;
-    poll().await;
-    assert_eq!((poll().await, trouble(&fra)), ([true; 3], String::new()));
-    create(&fra, many("later", 200)).await;
-    revoke_two(&fra).await;
-    poll().await;
-    assert_eq!(poll().await, [false, false, true]);
-    poll().await;
-    assert!(trouble(&fra).contains("has no space"));
-}
-
-#[tokio::test]
 async fn a_user_whom_the_configuration_blocks_at_home_is_blocked_at_the_peer() {
     let (fra, ams) = two().await;
     create(&fra, many("app", 2)).await;

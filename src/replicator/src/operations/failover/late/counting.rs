@@ -82,7 +82,7 @@ impl Late {
             for (name, own) in &groups {
                 let incidents = self.completed_incidents(name, own);
                 if incidents.open().next().is_none() {
-                    // A store of an earlier release cannot save them, which only matters once there is an incident.
+                    // A failure to save them only matters once there is an incident.
                     _ = self.groups.add_incidents(name, &incidents).await;
                     continue;
                 }

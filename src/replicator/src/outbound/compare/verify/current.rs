@@ -136,7 +136,7 @@ impl Comparison {
         while let Some(page) = pages.next().await {
             let Compared { connection, mismatches, .. } = match page {
                 Ok(page) => page,
-                Err(current::Error::Peer(CallError::TooOld)) => return Ok(None),
+                Err(current::Error::Peer(CallError::Unsupported)) => return Ok(None),
                 Err(current::Error::Peer(CallError::Refused(why))) => return Err(Error::Refused(why)),
                 Err(current::Error::Peer(error)) => return Err(Error::NoAnswer(error.to_string())),
                 Err(current::Error::PeerDown) => return Err(Error::PeerDown),

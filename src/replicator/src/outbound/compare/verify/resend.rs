@@ -1,6 +1,5 @@
 //! Repairs a difference by sending the version again, under the link's lease. The side that the link reads is never modified.
 use super::Comparison;
-use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::push::Pushed;
 use isthmus_link::{Failure, Outcome};
 use storage_model::version::{Version, VersionId};

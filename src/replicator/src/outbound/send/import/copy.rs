@@ -324,7 +324,7 @@ impl Transfer {
             Applied::AlreadyPresent => Ok(Outcome::AlreadyPresent),
             Applied::Superseded => Ok(Outcome::Superseded),
             Applied::NeedsBody => {
-                let message = "it lacks data that it was sent; upgrade it if it is older than the replicator";
+                let message = "it lacks data that it was sent";
                 Err(Error::Local(store::Error::Invalid(message.into())))
             }
         }
