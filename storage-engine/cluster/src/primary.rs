@@ -103,6 +103,7 @@ fn drained_among(stored: &BTreeMap<PoolId, PoolState>) -> Vec<PoolId> {
     stored.iter().filter(|(_, state)| **state == PoolState::Drained).map(|(id, _)| *id).collect()
 }
 
+/// Why a term has not begun, or has not ended as planned.
 #[derive(Debug, thiserror::Error)]
 enum TermError {
     #[error("the nodes are formatting their drives")]
@@ -121,6 +122,13 @@ enum TermError {
     MovingElections,
     #[error("pool {0} is being abandoned, for which all other pools must take writes")]
     Abandoning(PoolId),
+}
+
+impl TermError {
+    /// Wraps the error of one set's takeover. It names the pool only if the store has several.
+    fn of_set(nodes: &Nodes, set: NodeSet, error: TakeoverError) -> TermError {
+        if nodes.topology.has_added_pools() { TermError::InPool(set.id.pool, error) } else { error.into() }
+    }
 }
 
 /// Why a term ends.
@@ -153,18 +161,22 @@ impl Leader {
     /// Runs terms until `stop` is cancelled, and then hands over to another node.
     pub async fn run(self, stop: &CancellationToken) {
         while !stop.is_cancelled() {
-            let (mut problem, mut pause) = (None, TICK);
+            let mut problem = None;
             if let Some((consensus, raft_term)) = self.leadership()
                 && consensus.has_lease(raft_term)
                 && self.is_fit()
                 && let Err(error) = Box::pin(self.run_term(consensus, raft_term, stop)).await
             {
-                (problem, pause) = (Some(error.to_string()), RETRY_PAUSE);
+                problem = Some(error.to_string());
             }
+
+            let pause = if problem.is_some() { RETRY_PAUSE } else { TICK };
             let has_yielded = self.yielded_at.lock().is_some_and(|at| at.elapsed() < YIELD_REMEMBERED);
             self.shared.update(|state| (state.takeover_problem, state.has_yielded) = (problem, has_yielded));
             stop.run_until_cancelled(sleep(pause)).await;
         }
+
+        // A transfer spares the other nodes the wait for an election timeout.
         if let Some(successor) = self.shared.nodes().successor() {
             self.transfer(successor).await;
         }
@@ -190,6 +202,7 @@ impl Leader {
         }
     }
 
+    /// Takes the drives over, serves until the term has to end, and then winds it down.
     async fn run_term(&self, consensus: Consensus, raft_term: u64, stop: &CancellationToken) -> Result<(), TermError> {
         let Some(begun) = stop.run_until_cancelled(self.begin(consensus, raft_term)).await else { return Ok(()) };
         let (primary, map) = begun?;
@@ -197,8 +210,9 @@ impl Leader {
         tracing::info!(term = primary.term, "This node is the primary.");
         self.shared.update(|state| state.takeover_problem = None);
         self.shared.move_to.send_replace(None);
-        let (working, stop_working) = (primary.clone(), CancellationToken::new());
-        let until = stop_working.clone();
+
+        let stop_working = CancellationToken::new();
+        let (working, until) = (primary.clone(), stop_working.clone());
         let mut workers = crate::spawn(async move { working.store.run_workers(&until).await });
         let end = tokio::select! {
             end = self.serve(&primary, map.stage, stop) => end,
@@ -209,6 +223,8 @@ impl Leader {
                 Err(_) => return Ok(()),
             },
         };
+
+        // The confirmation is a write, so it comes while the term is still open.
         if self.has_successor(end) {
             pass_on_confirmation(&primary).await;
         }
@@ -216,13 +232,18 @@ impl Leader {
         primary.closing.cancel();
         stop_working.cancel();
         tracing::info!(term = primary.term, reason = ?end, "This node is no longer the primary.");
+
+        // Another node may be writing already, so a deposed primary has nothing to finish.
         if end == End::Deposed {
             return Ok(());
         }
+
+        // A planned end lets the last requests and their writes finish, so that the next primary inherits none in doubt.
         primary.requests.close();
         drop(timeout(DRAIN_MAX, async { tokio::join!(primary.requests.wait(), workers) }).await);
         drop(ended);
         drop(timeout(SETTLE_MAX, primary.store.objects().settle()).await);
+
         match end {
             End::MovedTo(node) => self.transfer(node).await,
             End::Converted => finish_conversion(&primary, map).await?,
@@ -243,48 +264,52 @@ impl Leader {
 
     /// Gets a new term from Raft, fences the drives with it, and creates a store without any cached state.
     async fn begin(&self, consensus: Consensus, raft_term: u64) -> Result<(Arc<Primary>, ClusterMap), TermError> {
-        let committed = consensus.read().await?.map(serde_json::from_value::<ClusterMap>).transpose()?;
-        let nodes = self.shared.nodes();
-        let known = committed.into_iter().chain(nodes.latest_group().map(|group| group.map));
-        let mut map = known.reduce(ClusterMap::later).ok_or(TermError::Formatting)?;
-        map.pools.merge(&self.decided.lock());
-        if map.pools.of_node(&nodes.topology, self.shared.node) != Some(PoolStage::Attached) {
+        let (mut map, nodes) = self.latest_map(&consensus).await?;
+
+        // Only a node of an attached pool may be the primary. Any other leader passes the elections on.
+        let is_own_pool_attached = map.pools.of_node(&nodes.topology, self.shared.node) == Some(PoolStage::Attached);
+        if !is_own_pool_attached {
             self.move_elections(&consensus, &nodes, map).await?;
             return Err(TermError::MovingElections);
         }
+
+        // A node that stays has been elected, so the leaving pools are no longer needed for elections.
         for pool in map.pools.all_in(PoolStage::Leaving) {
             map.pools.advance(pool, PoolStage::Removed);
         }
         let sets = map.pools.attached_sets(&nodes.topology)?;
-        let in_pool =
-            |pool, error| if nodes.topology.has_added_pools() { TermError::InPool(pool, error) } else { error.into() };
+
+        // The first term of a new store waits for every drive, and not only for a quorum.
         if map.stage == Stage::Formatting {
-            if sets.iter().any(|set| nodes.voting_drives(*set) < set.layout.drives()) {
+            let is_formatted = sets.iter().all(|set| nodes.voting_drives(*set) >= set.layout.drives());
+            if !is_formatted {
                 return Err(TermError::Formatting);
             }
             map.stage = Stage::Running;
         }
         for set in &sets {
-            check_set(&nodes, *set, &map).map_err(|error| in_pool(set.id.pool, error))?;
+            check_set(&nodes, *set, &map).map_err(|error| TermError::of_set(&nodes, *set, error))?;
         }
-        // The drives may have seen terms of an earlier Raft group.
-        map.term = 1 + nodes.up().map(|(_, state)| state.fenced_term).fold(map.term, u64::max);
+
+        // The drives may have seen terms of an earlier Raft group. The new term is committed before any drive sees it, so
+        // that no later leader of this group chooses it again.
+        let highest_term = nodes.up().map(|(_, state)| state.fenced_term).fold(map.term, u64::max);
+        map.term = highest_term + 1;
         self.commit(&consensus, &map).await?;
-        let fence = Fence { term: map.term, node: self.shared.pool().fence_rank(self.shared.node) };
-        let mut takeovers = Vec::new();
-        for set in &sets {
-            let takeover = ClusterDrives::take_over(self.hosts.placement(*set), fence, map.quorum(set.layout));
-            takeovers.push(async move { takeover.await.map_err(|error| in_pool(set.id.pool, error)) });
-        }
-        let drives = try_join_all(takeovers).await?;
+
+        let drives = self.take_over_sets(&nodes, &sets, &map).await?;
+        assert_eq!(drives.len(), sets.len(), "a term has the drives of every attached set");
         let pools = pool_terms(sets.iter().map(|set| set.id).zip(&drives));
         let store = self.standby.begin_pools(&pools).await;
+
+        // No request is served while the store may still look for data in an abandoned pool.
         let stored = store.objects().pools().into_iter().map(|pool| (pool.id, pool.state)).collect::<BTreeMap<_, _>>();
         let is_loaded = map.abandoned.is_empty() || store.objects().load_pools().await.is_ok();
         let is_pending = |id: &&PoolId| !is_loaded || stored.get(id).is_some_and(|state| state.holds_data());
         if let Some(pool) = map.abandoned.iter().find(is_pending) {
             return Err(TermError::Abandoning(*pool));
         }
+
         let (requests, uploads, formatting, closing, ended) = Default::default();
         let (drained, term) = (Mutex::new(drained_among(&stored)), map.term);
         let primary = Primary {
@@ -302,6 +327,36 @@ impl Leader {
             raft_term,
         };
         Ok((Arc::new(primary), map))
+    }
+
+    /// Returns the latest cluster map that Raft or any node knows, with the changes that this node has decided, and the state of
+    /// the nodes on which it is based.
+    async fn latest_map(&self, consensus: &Consensus) -> Result<(ClusterMap, Nodes), TermError> {
+        let committed = consensus.read().await?.map(serde_json::from_value::<ClusterMap>).transpose()?;
+
+        // A new Raft group has committed nothing yet, and inherits the map that the nodes publish.
+        let nodes = self.shared.nodes();
+        let known = committed.into_iter().chain(nodes.latest_group().map(|group| group.map));
+        let mut map = known.reduce(ClusterMap::later).ok_or(TermError::Formatting)?;
+
+        map.pools.merge(&self.decided.lock());
+        Ok((map, nodes))
+    }
+
+    /// Fences the drives of all sets at once with the term of `map`, and returns them in the order of `sets`.
+    async fn take_over_sets(
+        &self,
+        nodes: &Nodes,
+        sets: &[NodeSet],
+        map: &ClusterMap,
+    ) -> Result<Vec<ClusterDrives>, TermError> {
+        let fence = Fence { term: map.term, node: self.shared.pool().fence_rank(self.shared.node) };
+        let mut takeovers = Vec::new();
+        for set in sets {
+            let takeover = ClusterDrives::take_over(self.hosts.placement(*set), fence, map.quorum(set.layout));
+            takeovers.push(async move { takeover.await.map_err(|error| TermError::of_set(nodes, *set, error)) });
+        }
+        try_join_all(takeovers).await
     }
 
     /// Writes the map, and publishes it at once, so that every node knows a term's pools before it sees its primary.
@@ -331,10 +386,13 @@ impl Leader {
             if let Some(pool) = self.shared.abandoned_pools().into_iter().find(|pool| !map.abandoned.contains(pool)) {
                 return End::PoolChanges(pool, PoolStage::Removed);
             }
+
             let stored = objects.load_pools().await;
             *primary.drained.lock() = stored.as_ref().map(drained_among).unwrap_or_default();
             let plan = stored.map(|stored| pools::plan(&self.shared.nodes(), &map.pools, &stored)).unwrap_or_default();
             *primary.formatting.lock() = plan.format;
+
+            // A change needs a new term, and therefore waits for the uploads. They continue if it is no longer due.
             match plan.change {
                 Some((pool, stage)) if primary.uploads.try_end(POOLS_WAIT_MAX) => return End::PoolChanges(pool, stage),
                 None if is_waiting => primary.uploads.resume(),
@@ -352,20 +410,27 @@ impl Leader {
                 leased_at = Instant::now();
             }
             let leads = self.leadership().is_some_and(|(_, term)| term == primary.raft_term);
+            let has_lost_lease = leased_at.elapsed() > LEASE_GAP_MAX;
             let is_fenced = primary.drives.iter().any(|drives| drives.check_fence().is_err());
-            if !leads || leased_at.elapsed() > LEASE_GAP_MAX || is_fenced || !self.is_fit() {
+            if !leads || has_lost_lease || is_fenced || !self.is_fit() {
                 return End::Deposed;
             }
             if primary.store.objects().has_stale_caches() {
                 return End::StaleCaches;
             }
+
+            // A planned end waits for the uploads, unless the whole store is stopping and no primary will follow.
             let nodes = self.shared.nodes();
             let planned =
                 if stop.is_cancelled() { Some(End::Stopping) } else { self.shared.move_to.borrow().map(End::MovedTo) };
-            let is_shutdown = || !nodes.has_majority(|state| !state.is_stopping);
-            if let Some(end) = planned.filter(|_| primary.uploads.try_end(HANDOVER_WAIT_MAX) || is_shutdown()) {
-                return end;
+            if let Some(end) = planned {
+                let is_shutdown = !nodes.has_majority(|state| !state.is_stopping);
+                if primary.uploads.try_end(HANDOVER_WAIT_MAX) || is_shutdown {
+                    return end;
+                }
             }
+
+            // The other node must stay better for a while, so that a short disturbance does not move the role.
             match links::better_primary(&nodes) {
                 Some(node) if best_connected_at.elapsed() > WORSE_LINKS_MAX => {
                     tracing::warn!(node = self.shared.name(node), "Handing over to a node with better network links.");
@@ -375,10 +440,14 @@ impl Leader {
                 Some(_) => {}
                 None => best_connected_at = Instant::now(),
             }
-            if stage == Stage::Converting && primary.has_missed_nothing() {
+
+            let is_converting = stage == Stage::Converting;
+            if is_converting && primary.has_missed_nothing() {
                 return End::Converted;
             }
-            if stage != Stage::Converting || begun.elapsed() > CONVERSION_WAIT {
+
+            let awaits_conversion = is_converting && begun.elapsed() <= CONVERSION_WAIT;
+            if !awaits_conversion {
                 self.serving.send_if_modified(|serving| serving.replace(primary.clone()).is_none());
             }
             sleep(TICK).await;
@@ -396,20 +465,25 @@ async fn pass_on_confirmation(primary: &Primary) {
 
 /// Checks that the takeover of a set could succeed, so that hopeless attempts do not use up terms.
 fn check_set(nodes: &Nodes, set: NodeSet, map: &ClusterMap) -> Result<(), TakeoverError> {
-    let (found, needed) = (set.nodes().filter_map(|node| nodes.state(node)).count(), set.layout.nodes / 2 + 1);
+    let found = set.nodes().filter_map(|node| nodes.state(node)).count();
+    let needed = set.layout.nodes / 2 + 1;
     if found < needed {
         return Err(TakeoverError::TooFewNodes { found, needed });
     }
-    let (found, needed) = (nodes.voting_drives(set), map.quorum(set.layout).read());
+
+    let found = nodes.voting_drives(set);
+    let needed = map.quorum(set.layout).read();
     if found < needed { Err(TakeoverError::TooFewDrives { found, needed }) } else { Ok(()) }
 }
 
 /// Raises the write quorum for the next term, if every write is on every drive. The smaller read quorum could miss any other.
 async fn finish_conversion(primary: &Primary, map: ClusterMap) -> Result<(), TermError> {
     primary.drives.iter().for_each(ClusterDrives::close);
+
     // Give the interrupted writes time to record which drives they have missed.
     sleep(SETTLE_MAX).await;
     primary.store.objects().settle().await;
+
     if primary.has_missed_nothing() && primary.has_lease() {
         primary.consensus.write(serde_json::to_value(ClusterMap { stage: Stage::Running, ..map })?).await?;
         tracing::info!("The conversion is complete. Acknowledged writes now survive the loss of a node.");

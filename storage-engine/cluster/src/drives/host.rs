@@ -148,6 +148,8 @@ impl DriveHost {
     fn read_superblock(&self, slot: &HostedSlot) -> Result<(), OpenError> {
         let block = slot.source.superblock()?;
         self.learn(&MemberList { epoch: block.epoch, places: block.members });
+
+        // A drive may have seen a later primary than this process has, for example before a restart.
         let mut state = self.state.lock();
         if Fence::of_epoch(block.epoch) > state.fence {
             state.fence = Fence::of_epoch(block.epoch);
@@ -169,6 +171,8 @@ impl DriveHost {
             Ok(state) => state,
             Err(refusal) => return (*refusal, None),
         };
+
+        // The new primary must not read the drives while a request of an earlier one can still change them.
         state.outwait_predecessors().await;
         let reply = Reply::Begun { session: state.id, members: self.state.lock().members.clone() };
         (reply, Some(Session { host: self.clone(), state }))
@@ -183,13 +187,21 @@ impl DriveHost {
                 let leading = state.leading.clone().filter(|leading| leading.id == session);
                 leading.ok_or_else(|| Reply::Gone("the session has ended".into()).into())
             }
-            Greeting::Lead { fence, resumes } if fence > state.fence || (resumes && fence == state.fence) => {
+            Greeting::Lead { fence, resumes } => {
+                // A primary may renew a session that it has lost, but each new takeover needs a higher fence.
+                let is_later_primary = fence > state.fence;
+                let is_same_term = resumes && fence == state.fence;
+                if !is_later_primary && !is_same_term {
+                    return Err(Reply::Fenced(state.fence).into());
+                }
+
+                // The old session ends under the same lock, so that two are never open at once.
                 state.leading.iter().for_each(|session| session.end());
                 let session = SessionState::new(Some(fence), state.leading.as_deref());
-                (state.fence, state.leading) = (fence, Some(session.clone()));
+                state.fence = fence;
+                state.leading = Some(session.clone());
                 Ok(session)
             }
-            Greeting::Lead { .. } => Err(Reply::Fenced(state.fence).into()),
         }
     }
 

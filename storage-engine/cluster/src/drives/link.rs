@@ -183,6 +183,8 @@ impl Links {
 
     async fn begin(&self, node: usize) -> io::Result<Arc<Link>> {
         let network = &self.placement.network;
+
+        // The member list is settled once the takeover has its sessions, so any later session renews one of this term.
         let resumes = self.members.list().is_some();
         let greeting = self.fence.map_or(Greeting::Read, |fence| Greeting::Lead { fence, resumes });
         let begun = |reply| match reply {
@@ -192,6 +194,7 @@ impl Links {
             }
             refusal => Err(io::Error::other(self.note_refusal(refusal))),
         };
+
         let route = if let Some(host) = self.placement.host_of(node) {
             let (reply, session) = host.greet(greeting).await;
             begun(reply)?;
@@ -206,6 +209,7 @@ impl Links {
         } else {
             return Err(io::Error::other("it is down"));
         };
+
         let (ended, mirrors, speed) = Default::default();
         let (name, network) = (network.name(node), network.clone());
         let members = self.fence.map(|_| self.members.clone());

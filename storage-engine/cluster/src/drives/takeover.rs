@@ -1,4 +1,9 @@
 //! [`ClusterDrives`]: takes over the drives of all nodes (commit protocol rule 35), or attaches them for reading (rule 40).
+//!
+//! A takeover has three steps, and a later primary can interrupt each of them:
+//! 1. It begins a session on a majority of the nodes. Each node then refuses the requests of earlier primaries.
+//! 2. It merges the member lists of those nodes, which say which drive belongs in each slot.
+//! 3. It attaches the drives that match the merged list, and needs a read quorum of them.
 use super::host::DriveHost;
 use super::link::{DriveNetwork, Links};
 use super::message::{Fence, Reply};
@@ -78,22 +83,16 @@ impl ClusterDrives {
     /// # Errors
     /// [`TakeoverError`]. The next attempt needs a higher fence.
     pub async fn take_over(placement: Placement, fence: Fence, quorum: SetQuorum) -> Result<Self, TakeoverError> {
-        let needed = placement.layout.nodes / 2 + 1;
-        let mut drives = ClusterDrives::connect(Links::new(placement, Some(fence)), quorum, needed).await;
+        let majority = placement.layout.nodes / 2 + 1;
+        let mut drives = ClusterDrives::connect(Links::new(placement, Some(fence)), quorum, majority).await;
         drives.check_fence()?;
-        // The member lists of a minority may all be outdated, and a node with empty drives has none.
-        let needed =
-            if drives.links.members.informed_nodes() < needed { needed.max(drives.links.nodes_up()) } else { needed };
-        let mut current = drives.links.current.subscribe();
-        if drives.links.nodes_up() >= needed {
-            drop(timeout(STEP_MAX, current.wait_for(|all| all.iter().flatten().count() >= needed)).await);
-        }
-        let found = drives.links.all().len();
-        if found < needed {
-            return Err(TakeoverError::TooFewNodes { found, needed });
-        }
+        drives.wait_for_member_lists(majority).await?;
+
+        // A later primary makes the nodes refuse this one, and that must not be reported as missing drives.
         drives.attach().await;
         drives.check_fence()?;
+
+        // Every write quorum of an earlier primary includes one drive of a read quorum.
         let found = drives.term.slots.iter().filter(|slot| slot.incarnation().is_some()).count();
         if found < quorum.read() {
             return Err(TakeoverError::TooFewDrives { found, needed: quorum.read() });
@@ -101,12 +100,32 @@ impl ClusterDrives {
         Ok(drives)
     }
 
+    /// Waits for the sessions of enough nodes that their member lists include the latest one.
+    async fn wait_for_member_lists(&self, majority: usize) -> Result<(), TakeoverError> {
+        // The member lists of a minority may all be outdated, and a node with empty drives has none. Unless a majority has
+        // sent one, every node that is up must therefore be heard.
+        let has_majority_of_lists = self.links.members.informed_nodes() >= majority;
+        let needed = if has_majority_of_lists { majority } else { majority.max(self.links.nodes_up()) };
+
+        let can_succeed = self.links.nodes_up() >= needed;
+        if can_succeed {
+            let mut sessions = self.links.current.subscribe();
+            drop(timeout(STEP_MAX, sessions.wait_for(|all| all.iter().flatten().count() >= needed)).await);
+        }
+
+        let found = self.links.all().len();
+        if found < needed { Err(TakeoverError::TooFewNodes { found, needed }) } else { Ok(()) }
+    }
+
     /// Attaches the drives that can be reached, without changing them.
     pub async fn for_reading(placement: Placement, quorum: SetQuorum) -> ClusterDrives {
         // This node may not know that a conversion has ended, which raises the read quorum if the parity is low.
         let quorum = std::cmp::max_by_key(placement.layout.quorum(), quorum, |quorum| quorum.read());
-        let needed = quorum.read().max(quorum.k).div_ceil(placement.layout.drives_per_node);
-        let mut drives = ClusterDrives::connect(Links::new(placement, None), quorum, needed).await;
+
+        // A read needs a quorum for the record, and k shards for the data.
+        let needed_drives = quorum.read().max(quorum.k);
+        let needed_nodes = needed_drives.div_ceil(placement.layout.drives_per_node);
+        let mut drives = ClusterDrives::connect(Links::new(placement, None), quorum, needed_nodes).await;
         drives.attach().await;
         drives
     }
@@ -117,22 +136,13 @@ impl ClusterDrives {
         let links = Links { is_for_shards: true, ..Links::new(placement, None) };
         let mut drives = ClusterDrives::connect(links, layout.quorum(), layout.nodes - 1).await;
         drives.attach().await;
+
+        // No object layer watches these drives, so this node detects hung ones and attaches returning ones itself.
         let watchdog = Watchdog::new(drives.term.slots.clone(), layout.parity).with_quorum(layout.quorum());
         drives.keepers.push(crate::spawn(watchdog.run()));
         for slot in drives.term.slots.clone() {
             let source = NodeSource { links: drives.links.clone(), slot: slot.slot(), runtime: Handle::current() };
-            drives.keepers.push(crate::spawn(async move {
-                loop {
-                    if slot.watched().is_none() || slot.health().has_lost_folder {
-                        slot.set_state(SlotState::of(source.attach().await));
-                    }
-                    // The primary decides whether a shard that is missing on a new drive counts as damage.
-                    if let SlotState::Joining { drive, .. } = slot.state() {
-                        slot.set_state(SlotState::Voting { drive, healing: None });
-                    }
-                    drop(timeout(REATTACH_INTERVAL, slot.check_requested()).await);
-                }
-            }));
+            drives.keepers.push(crate::spawn(keep_attached(slot, source)));
         }
         drives
     }
@@ -143,20 +153,28 @@ impl ClusterDrives {
         let layout = placement.layout;
         let local_slots = placement.local.as_ref().map(|(node, _)| layout.slots_of(*node)).unwrap_or_default();
         let up = links.nodes_up();
+
         let links = Arc::new(links);
         let keepers = (0..layout.nodes).map(|node| crate::spawn(links.clone().keep(node))).collect();
-        let mut current = links.current.subscribe();
+
+        // The needed nodes get a whole step, and the others only a short grace, so that one slow node delays nothing.
+        let mut sessions = links.current.subscribe();
         for (wanted, limit) in [(needed.min(up), STEP_MAX), (up, GRACE)] {
             let is_deposed = || links.deposed_by.borrow().is_some();
-            drop(timeout(limit, current.wait_for(|all| all.iter().flatten().count() >= wanted || is_deposed())).await);
+            drop(timeout(limit, sessions.wait_for(|all| all.iter().flatten().count() >= wanted || is_deposed())).await);
         }
+
         let term = Term { slots: Vec::new(), quorum, epoch: fence.map(Fence::epoch), local_slots };
         ClusterDrives { term, links, keepers }
     }
 
+    /// Settles the member list, creates the slots, and attaches the drives that answer in time.
     async fn attach(&mut self) {
         let Term { slots, quorum, epoch, .. } = &mut self.term;
+        assert!(slots.is_empty(), "the drives of a term are attached once");
         self.links.members.settle(epoch.unwrap_or_default(), quorum.n);
+
+        // Each slot begins as offline, and stays so if its drive misses the deadline.
         let mut attaching = FuturesUnordered::new();
         for slot in 0..quorum.n {
             let source = Arc::new(NodeSource { links: self.links.clone(), slot, runtime: Handle::current() });
@@ -164,14 +182,20 @@ impl ClusterDrives {
             slots.push(Arc::new(DriveSlot::with_storage(slot, source.clone(), Err(late))));
             attaching.push(async move { (slot, source.attach().await) });
         }
-        let (mut deadline, mut attached) = (Instant::now() + STEP_MAX, 0);
+
+        let mut deadline = Instant::now() + STEP_MAX;
+        let mut attached = 0;
         while let Ok(Some((slot, drive))) = timeout_at(deadline, attaching.next()).await {
             attached += usize::from(drive.is_ok());
             slots[slot].set_state(SlotState::of(drive));
-            if attached >= quorum.write() {
+
+            let can_write = attached >= quorum.write();
+            if can_write {
                 deadline = deadline.min(Instant::now() + GRACE);
             }
         }
+
+        // From now on, a session that ends or finds other drives has its node's slots checked.
         self.links.slots.get_or_init(|| slots.iter().map(Arc::downgrade).collect());
     }
 
@@ -188,8 +212,9 @@ impl ClusterDrives {
         let handle = |slot: &Arc<DriveSlot>| {
             // The handle is read first. It changes just before the slot's state does, while the old drive takes no writes.
             let handle = self.links.members.handle(slot.slot());
-            handle
-                .filter(|_| matches!(slot.state(), SlotState::Voting { healing: None, drive } if drive.takes_writes()))
+            let has_every_write =
+                matches!(slot.state(), SlotState::Voting { healing: None, drive } if drive.takes_writes());
+            if has_every_write { handle } else { None }
         };
         self.term.slots.iter().filter_map(handle).collect()
     }
@@ -198,5 +223,22 @@ impl ClusterDrives {
     pub fn close(&self) {
         self.keepers.iter().for_each(AbortOnDropHandle::abort);
         self.links.all().iter().for_each(|link| link.close("the term has ended"));
+    }
+}
+
+/// Keeps a slot attached for direct transfers, until the future is dropped.
+async fn keep_attached(slot: Arc<DriveSlot>, source: NodeSource) {
+    loop {
+        let has_no_drive = slot.watched().is_none() || slot.health().has_lost_folder;
+        if has_no_drive {
+            slot.set_state(SlotState::of(source.attach().await));
+        }
+
+        // The primary decides whether a shard that is missing on a new drive counts as damage.
+        if let SlotState::Joining { drive, .. } = slot.state() {
+            slot.set_state(SlotState::Voting { drive, healing: None });
+        }
+
+        drop(timeout(REATTACH_INTERVAL, slot.check_requested()).await);
     }
 }
