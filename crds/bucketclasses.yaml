@@ -111,7 +111,7 @@ spec:
               ordering:
                 description: |-
                   With CommitOrder, a client that sees a write at a peer also sees every write that was acknowledged before it began.
-                  Default: CommitOrder for a bucket with a recovery window, unless the peer runs an older release.
+                  Default: CommitOrder for a bucket with a recovery window, unless the peer has an external store.
                 enum:
                 - None
                 - CommitOrder

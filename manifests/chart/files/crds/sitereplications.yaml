@@ -243,7 +243,7 @@ spec:
                     description: |-
                       With CommitOrder, a client that sees a write at a peer also sees every write that was acknowledged before it began.
                       A resource without peers sets the default for its buckets, and has the last word on those that it lists by name.
-                      Default: CommitOrder for a bucket with a recovery window, unless the peer runs an older release.
+                      Default: CommitOrder for a bucket with a recovery window, unless the peer has an external store.
                     enum:
                     - None
                     - CommitOrder

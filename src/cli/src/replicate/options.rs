@@ -19,7 +19,7 @@ pub(crate) struct SiteOptions {
     #[arg(long, value_name = "DAYS", value_parser = parse_recovery_window)]
     pub recovery_window: Option<Window>,
     /// Choose whether this site's changes become visible at the peers in the order in which they were made. The default,
-    /// auto, is commit-order with a recovery window, unless the peer runs an older release.
+    /// auto, is commit-order with a recovery window, unless the peer has an external store.
     #[arg(long, value_parser = ["commit-order", "none", "auto"])]
     pub ordering: Option<String>,
     /// Expire overwritten and deleted versions after this many days, such as 30d, including those that exist now. With --all,

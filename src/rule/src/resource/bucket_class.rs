@@ -129,7 +129,7 @@ pub struct BucketClassSpec {
     #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('24h')").message("rpo must be between 1s and 24h"))]
     pub rpo: Option<Duration>,
     /// With CommitOrder, a client that sees a write at a peer also sees every write that was acknowledged before it began.
-    /// Default: CommitOrder for a bucket with a recovery window, unless the peer runs an older release.
+    /// Default: CommitOrder for a bucket with a recovery window, unless the peer has an external store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordering: Option<Ordering>,
     /// The risky settings that a Bucket may declare.

@@ -93,7 +93,7 @@ pub struct Template {
     pub transfer_class: TransferClass,
     /// With CommitOrder, a client that sees a write at a peer also sees every write that was acknowledged before it began.
     /// A resource without peers sets the default for its buckets, and has the last word on those that it lists by name.
-    /// Default: CommitOrder for a bucket with a recovery window, unless the peer runs an older release.
+    /// Default: CommitOrder for a bucket with a recovery window, unless the peer has an external store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordering: Option<Ordering>,
     /// Thresholds at which a bucket's mass deletes are held back until an operator releases them.
