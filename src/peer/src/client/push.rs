@@ -14,8 +14,8 @@ use futures::StreamExt;
 use isthmus_link::planted::{self, Planted};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use storage_object::Body;
-use storage_object::coordination::Terms;
+use storage_protocol::Body;
+use storage_protocol::coordination::WritePreconditions;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -54,7 +54,7 @@ impl Connection {
     ///
     /// # Errors
     /// As [`Connection::push`].
-    pub async fn propose(&self, outgoing: Outgoing, terms: Terms) -> Result<Ack, Error> {
+    pub async fn propose(&self, outgoing: Outgoing, terms: WritePreconditions) -> Result<Ack, Error> {
         self.send_put(outgoing, Some(terms), None, Priority::Urgent).await
     }
 
@@ -74,7 +74,7 @@ impl Connection {
     async fn send_put(
         &self,
         outgoing: Outgoing,
-        terms: Option<Terms>,
+        terms: Option<WritePreconditions>,
         slot: Option<Slot>,
         priority: Priority,
     ) -> Result<Ack, Error> {

@@ -14,7 +14,6 @@ use super::misses::WriteWatch;
 use super::resolve::{KeyQuery, newest, views_cover_latest};
 use super::staging::{Recoded, Staged};
 use crate::Error;
-use crate::error::unavailable;
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -24,13 +23,14 @@ use std::sync::atomic::Ordering;
 use storage_core::trace::{self, TracedWork};
 use storage_drive as drive;
 use storage_drive::entropy;
-use storage_drive::interface::{RequestError, StoreDrive};
+use storage_drive::interface::{Drive, RequestError};
 use storage_drive::planted::{self, Planted};
 use storage_model::quorum::participant::{DriveOp, DriveReply, DriveRequest, DriveVerdict, KeyView};
 use storage_model::quorum::reader::{AttemptFate, ReadScope};
 use storage_model::quorum::writer::{Tally, TallyState};
 use storage_model::record::{BucketId, EncodedRecord, MOVED, Record};
 use storage_model::version::{Ballot, Hlc, Order, Version, VersionId};
+use storage_protocol::error::unavailable;
 
 /// The most attempts of one write before its client is told to retry. With a pause that doubles up to
 /// [`PAUSE_MAX_MILLIS`], this is about two seconds of contention on one key.
@@ -475,7 +475,7 @@ fn queue_now(mut call: DriveCall) -> DriveCall {
 
 /// Gives a decided record to the drives that refused its attempt. Returns those that took it, one bit per slot.
 async fn insert_where_refused(
-    drives: &[Arc<dyn StoreDrive>],
+    drives: &[Arc<dyn Drive>],
     epoch: u64,
     tally: &Tally,
     record: &EncodedRecord,

@@ -12,12 +12,11 @@ use super::blob::BlobSet;
 use super::hedge::ask_every;
 pub(crate) use super::hedge::ask_some;
 use crate::Error;
-use crate::error::unavailable;
 use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use storage_drive::interface::{RequestError, StoreDrive};
+use storage_drive::interface::{Drive, RequestError};
 use storage_model::quorum::absence::is_marked_absent;
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::quorum::participant::{DriveOp, KeyView};
@@ -28,6 +27,7 @@ use storage_model::quorum::withdrawal::MARK;
 use storage_model::quorum::writer::TallyState;
 use storage_model::record::{BucketId, EncodedRecord, Record};
 use storage_model::version::{Version, VersionId};
+use storage_protocol::error::unavailable;
 
 /// The most rounds of one read. It starts again whenever new tag, lock or delete changes need a read repair.
 const ROUNDS_MAX: usize = 32;
@@ -575,7 +575,7 @@ pub(crate) enum Extent {
 }
 
 pub(super) async fn view_of(
-    drive: Arc<dyn StoreDrive>,
+    drive: Arc<dyn Drive>,
     bucket: BucketId,
     key: &str,
     extent: Extent,

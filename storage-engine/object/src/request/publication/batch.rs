@@ -4,9 +4,9 @@
 //! Applying a replica twice changes nothing, so the log needs no record of the progress.
 use super::change::{Change, Holder};
 use super::log::{self, Entry};
-use super::message::Conflicting;
 use super::torn::Torn;
 use crate::metadata::bucket::gate::{BatchGate, BucketLocks, log_key};
+use crate::metadata::bucket::sharing::ReplicaBucket;
 use crate::metadata::feed::Feed;
 use crate::metadata::leftovers::Leftover;
 use crate::metadata::system::document::DocumentContent;
@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Ballot, Hlc, Version, VersionId, merge};
+use storage_protocol::publication::Conflicting;
 
 /// The keys that are written at once, so that they share the drives' syncs.
 const KEYS_AT_ONCE: usize = 256;
@@ -176,7 +177,8 @@ impl Batches {
 
     /// Closes the keys of a batch and applies its changes. Those of one key keep their order.
     async fn apply(&self, target: &Target, changes: &[Arc<Change>]) -> Result<Vec<Conflicting>, Error> {
-        let bucket = self.replicas.buckets.bucket_of_replica(&format!("{}@{}", target.name, target.id.0)).await?;
+        let wanted = ReplicaBucket { name: &target.name, id: Some(target.id) };
+        let bucket = self.replicas.buckets.find_replica_bucket(wanted).await?;
 
         let mut by_key = BTreeMap::<String, Vec<Arc<Change>>>::new();
         for change in changes {

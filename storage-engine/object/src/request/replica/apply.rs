@@ -13,19 +13,7 @@ use crate::{Body, BodyClaims, Bucket, Error, PieceLayout, Protection, Versioning
 use storage_core::clock::DATE_AHEAD_MAX_MILLIS;
 use storage_model::record::BucketId;
 use storage_model::version::{Birth, Encryption, EncryptionMethod, Hlc, Version, VersionKind, merge};
-
-/// The outcome of applying a replica from another site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum Applied {
-    /// The replica contained new state, which was stored.
-    Applied,
-    /// This store already had all of the replica's state.
-    AlreadyPresent,
-    /// The version has been permanently deleted here, and stays deleted.
-    Superseded,
-    /// The version is new here but came without its data. The sender must send it again with the data.
-    NeedsBody,
-}
+pub use storage_protocol::replica::Applied;
 
 /// The source of an arriving replica's data.
 pub(crate) enum BytesSource {
@@ -73,6 +61,11 @@ impl Replicas {
     ///
     /// `body` must yield exactly the object's data, and is only read if the version is new here. On return, a write
     /// quorum has synced all new state. Replicas may be applied repeatedly and in any order.
+    ///
+    /// # Errors
+    /// - [`Error::BadDigest`], [`Error::Body`]: the data does not match the version; send it again.
+    /// - [`Error::Keys`]: the version must be encrypted, and this store has no usable key.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available; retry.
     ///
     /// # Source
     /// The merge rules are in `version/merge.rs`, and those for null versions in `version/null.rs`.

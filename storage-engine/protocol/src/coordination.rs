@@ -1,6 +1,7 @@
 //! The messages between a store and its replicators, and between sites. They are encoded as JSON, and unknown fields are
 //! ignored.
-use crate::Conditions;
+use crate::condition::Conditions;
+use crate::encoded;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_model::version::{Order, Version};
@@ -34,7 +35,7 @@ pub enum Request {
         site: String,
         #[serde(with = "encoded::version")]
         version: Box<Version>,
-        terms: Terms,
+        terms: WritePreconditions,
         traceparent: Option<String>,
     },
 }
@@ -102,13 +103,13 @@ pub struct Proposal {
     /// The version to create. The deciding site gives it its own origin and timestamp.
     #[serde(with = "encoded::version")]
     pub version: Box<Version>,
-    pub terms: Terms,
+    pub terms: WritePreconditions,
     pub traceparent: Option<String>,
 }
 
 /// What must hold for a conditional write to succeed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct WritePreconditions {
     pub conditions: Conditions,
     /// The key's latest version at the client's site, if it may still be on its way. The conditions are evaluated only after
     /// it has arrived.
@@ -227,42 +228,4 @@ pub struct SynchronousStatus {
     /// does not cover those writes.
     #[serde(default)]
     pub has_unconfirmed_past: bool,
-}
-
-/// Serde adapters that put the binary encoding of a value into a base64 string.
-pub(crate) mod encoded {
-    pub(crate) use crate::metadata::bucket::kept::in_base64 as version;
-    use base64::Engine as _;
-    use base64::engine::general_purpose::STANDARD;
-    use serde::de::Error;
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    pub(crate) mod id {
-        use super::*;
-        use storage_model::version::VersionId;
-
-        pub fn serialize<S: Serializer>(id: &VersionId, to: S) -> Result<S::Ok, S::Error> {
-            to.collect_str(id)
-        }
-
-        pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<VersionId, D::Error> {
-            String::deserialize(from)?.parse().map_err(Error::custom)
-        }
-    }
-
-    pub(crate) mod order {
-        use super::*;
-        use storage_model::version::Order;
-        use storage_model::wire::Fields;
-
-        pub fn serialize<S: Serializer>(order: &Option<Order>, to: S) -> Result<S::Ok, S::Error> {
-            order.as_ref().map(|order| STANDARD.encode(order.to_fields().to_bytes())).serialize(to)
-        }
-
-        pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Order>, D::Error> {
-            let Some(text) = Option::<String>::deserialize(from)? else { return Ok(None) };
-            let bytes = STANDARD.decode(text).map_err(Error::custom)?;
-            Fields::parse(&bytes).and_then(Order::from_fields).map(Some).map_err(Error::custom)
-        }
-    }
 }
