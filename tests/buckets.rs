@@ -8,9 +8,9 @@ use isthmus_journal::memory::MemoryJournal;
 use isthmus_journal::sqlite::SqliteJournal;
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
-use isthmus_report::LinkReport;
 use isthmus_report::job::JobRequest;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_report::{Code, LinkReport};
+use isthmus_rule::Resources;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -50,7 +50,7 @@ async fn replicator(
     store: &Objects,
     folder: &Folder,
     journal: Arc<dyn Journal>,
-    rules: watch::Receiver<Snapshot>,
+    rules: watch::Receiver<Resources>,
 ) -> Arc<Replicator> {
     let pace = Pace { pause: Duration::from_secs(3600), ..Pace::default() };
     let claims = claims(site, &journal);
@@ -68,7 +68,7 @@ struct World {
     replicator: Arc<Replicator>,
     /// The replicator of `ams`.
     receiving: Arc<Replicator>,
-    rules: [watch::Sender<Snapshot>; 2],
+    rules: [watch::Sender<Resources>; 2],
 }
 
 impl World {
@@ -88,7 +88,7 @@ impl World {
         folder.write_sites(listener.local_addr().unwrap().port(), &format!("[{grants}]"));
         sends.iter().for_each(|bucket| write_rule(&folder, bucket));
         // One of the rules may name a peer that is not there.
-        let at_fra = watch::Sender::new(isthmus_rule::compat::snapshot::read(&folder.of("fra"), None).snapshot);
+        let at_fra = watch::Sender::new(isthmus_rule::watch_directory::read(&folder.of("fra"), None).snapshot);
         let at_ams = folder.read("ams");
         let journal: Arc<dyn Journal> = Arc::new(MemoryJournal::default());
         let receiving = replicator("ams", &ams, &folder, Arc::new(MemoryJournal::default()), at_ams.subscribe()).await;
@@ -135,7 +135,7 @@ impl World {
 
     /// A person changes the rule of a bucket.
     fn change_rule(&self, bucket: &str) {
-        self.rules[0].send_modify(|s| s.rules.rules.get_mut(bucket).expect("it is in force").generation += 1);
+        self.rules[0].send_modify(|s| s.rules.get_mut(bucket).expect("it is in force").generation += 1);
     }
 
     async fn put(&self, bucket: &str) -> Version {
@@ -177,7 +177,7 @@ fn cors(origin: &str) -> String {
 }
 
 fn has(reason: &str) -> impl Fn(&LinkReport) -> bool {
-    move |link| link.conditions.iter().any(|c| c.reason == reason)
+    move |link| link.conditions.iter().any(|c| c.reason.word() == reason)
 }
 
 #[tokio::test]
@@ -208,7 +208,7 @@ async fn every_bucket_that_does_not_fit_has_its_reason_and_stops_nothing_else() 
         assert!(link.conditions[0].message.contains(bucket), "{link:?}");
     }
     world.shows("refused", "no grant names it", has("RefusedByPeer")).await;
-    let problems = world.replicator.report().problems;
+    let problems = world.replicator.report().problems.rejected;
     assert!(problems.iter().any(|p| p.reason == "PeerNotFound" && p.document.ends_with("/orphan")), "{problems:?}");
 
     let version = world.put("good").await;
@@ -218,7 +218,7 @@ async fn every_bucket_that_does_not_fit_has_its_reason_and_stops_nothing_else() 
     assert!(!world.replicator.report().is_healthy());
 
     let waiting = world.put("locked").await;
-    let explained = world.replicator.explain("locked", "k", None).await.unwrap();
+    let explained = world.replicator.explainer.explain("locked", "k", None).await.unwrap();
     let place = &explained.versions[0].places[0];
     assert_eq!(place.state, "blocked");
     assert!(place.why.starts_with("ObjectLockMismatch: "), "{}", place.why);
@@ -232,7 +232,8 @@ async fn every_bucket_that_does_not_fit_has_its_reason_and_stops_nothing_else() 
 #[tokio::test]
 async fn the_receiving_site_reports_a_link_that_its_own_bucket_blocks() {
     let world = World::new(&["good"], "{bucket: good}").await;
-    let reported = || world.receiving.report().reasons().into_iter().find(|reason| reason.word == "IncomingBlocked");
+    let reported =
+        || world.receiving.report().findings().into_iter().find(|finding| finding.code == Code::IncomingBlocked);
     world.ams.set_versioning("good", Versioning::Suspended).await.unwrap();
     assert_eq!(reported(), None, "a grant that no link uses blocks nothing");
     world.run();
@@ -320,14 +321,14 @@ async fn a_backlog_that_is_dated_ahead_has_an_unknown_lag_until_it_is_sent() {
     let world = World::with_clock(&["good"], "{bucket: good}", ahead.clone()).await;
     world.run();
     world.shows("good", "it runs", |l| l.state == "live").await;
-    world.replicator.suspend(Some("good"), None).await.unwrap();
+    world.replicator.commands.suspend(Some("good"), None).await.unwrap();
     world.shows("good", "it is suspended", |l| l.state == "suspended").await;
     let early = world.put("good").await;
     ahead.0.store(0, Ordering::Relaxed);
     assert_eq!(world.shows("good", "one waits", |l| l.backlog_versions == Some(1)).await.lag_seconds, None);
     world.put("good").await;
     assert_eq!(world.shows("good", "two wait", |l| l.backlog_versions == Some(2)).await.lag_seconds, None);
-    world.replicator.resume(Some("good"), None).await.unwrap();
+    world.replicator.commands.resume(Some("good"), None).await.unwrap();
     world.arrives("good", &early).await;
     world.shows("good", "the lag is known again", |l| l.lag_seconds == Some(0.0)).await;
 }
@@ -349,7 +350,7 @@ async fn a_retention_is_not_ended_early_by_the_clock_of_another_site() {
     world.fra.delete("retained", "k", Some(version.id), Conditions::default(), false).await.unwrap();
     let link = world.shows("retained", "the delete waits", |l| l.clock_ahead_versions == 1).await;
     assert_eq!(link.parked_versions, 0);
-    let explained = world.replicator.explain("retained", "k", Some(version.id)).await.unwrap();
+    let explained = world.replicator.explainer.explain("retained", "k", Some(version.id)).await.unwrap();
     assert_eq!(explained.versions[0].places[0].state, "clock_ahead");
     let held = async || world.ams.stat("retained", "k", version.id).await.unwrap().unwrap();
     assert_eq!(held().await.purged(), None);
@@ -366,18 +367,18 @@ async fn deletes_that_a_brake_holds_are_listed_until_they_are_released() {
     world.run();
     let version = world.put("braked").await;
     world.arrives("braked", &version).await;
-    assert_eq!(world.replicator.deletes(10).await, []);
+    assert_eq!(world.replicator.commands.deletes(10).await, []);
     for _ in 0..5 {
         world.put("braked").await;
         world.fra.delete("braked", "k", None, Conditions::default(), false).await.unwrap();
     }
     world.shows("braked", "the brake holds", |l| l.braked_since.is_some() && l.braked_versions > 0).await;
-    let held = world.replicator.deletes(10).await;
+    let held = world.replicator.commands.deletes(10).await;
     assert!(!held.is_empty() && held.iter().all(|d| d.key == "k" && !d.is_permanent), "{held:?}");
-    assert_eq!(world.replicator.deletes(1).await.len(), 1);
-    world.replicator.release("braked").await.unwrap();
+    assert_eq!(world.replicator.commands.deletes(1).await.len(), 1);
+    world.replicator.commands.release("braked").await.unwrap();
     world.shows("braked", "all have gone", |l| l.braked_since.is_none() && l.backlog_versions == Some(0)).await;
-    assert_eq!(world.replicator.deletes(10).await, []);
+    assert_eq!(world.replicator.commands.deletes(10).await, []);
 }
 
 /// A world whose bucket `good` was replicated, and made again while no process ran; it holds one version by now.
@@ -412,7 +413,8 @@ async fn what_a_bucket_made_again_held_is_copied_once_its_rule_changes() {
     let _running = world.start_again().await;
     world.shows("good", "a restart keeps it", |l| has("BucketRecreated")(l) && l.state == "live").await;
     assert_eq!(world.ams.stat("good", "k", held.id).await.unwrap(), None, "nobody wanted it copied");
-    let places = world.replicator.explain("good", "k", Some(held.id)).await.unwrap().versions.remove(0).places;
+    let places =
+        world.replicator.explainer.explain("good", "k", Some(held.id)).await.unwrap().versions.remove(0).places;
     assert!(places[0].state == "suspended" && places[0].why.contains("recreated"), "{places:?}");
     let asked = JobRequest { rule: "good".into(), ..JobRequest::default() };
     assert_eq!(job(&world.replicator, "verify", asked).await.verdict, "equal", "it is no difference");
@@ -471,12 +473,12 @@ async fn a_link_that_was_not_listening_finds_its_bucket_made_again() {
     let first = world.put("good").await;
     world.arrives("good", &first).await;
     world.recorded("good").await;
-    world.replicator.suspend(Some("good"), None).await.unwrap();
+    world.replicator.commands.suspend(Some("good"), None).await.unwrap();
     world.shows("good", "it is suspended", |l| l.state == "suspended").await;
     world.remake("good").await;
     let held = world.put("good").await;
     world.shows("good", "it is said", has("BucketRecreated")).await;
-    world.replicator.resume(Some("good"), None).await.unwrap();
+    world.replicator.commands.resume(Some("good"), None).await.unwrap();
     let next = world.put("good").await;
     world.arrives("good", &next).await;
     assert_eq!(world.ams.stat("good", "k", held.id).await.unwrap(), None);
@@ -510,14 +512,14 @@ async fn a_rule_deleted_while_its_link_cannot_start_leaves_nothing_behind() {
         "should the bucket come again, it is known to be another"
     );
 
-    world.rules[0].send_modify(|snapshot| snapshot.rules.rules.clear());
+    world.rules[0].send_modify(|snapshot| snapshot.rules.clear());
     let is_forgotten = async || world.journal.links(None).await.unwrap().is_empty();
     wait::until_within("the journal forgets the link", Duration::from_secs(10), is_forgotten).await;
 }
 
 /// The consumers of the store at `fra`, as (bucket, whether a rule needs it).
 async fn consumers(world: &World) -> Vec<(String, bool)> {
-    let found = world.replicator.consumers().await.unwrap();
+    let found = world.replicator.consumers.list().await.unwrap();
     found.into_iter().map(|consumer| (consumer.bucket, consumer.rule.is_some())).collect()
 }
 
@@ -540,7 +542,7 @@ async fn the_consumers_of_rules_deleted_while_no_process_ran_are_dropped() {
     assert_eq!(consumers(&world).await, all);
 
     // One of the two rules is deleted; of the other nobody can say.
-    let read = |world: &World| isthmus_rule::compat::snapshot::read(&world.folder.of("fra"), None).snapshot;
+    let read = |world: &World| isthmus_rule::watch_directory::read(&world.folder.of("fra"), None).snapshot;
     std::fs::remove_file(world.folder.of("fra").join("good.yaml")).unwrap();
     world.folder.write("fra", "quiet.yaml", "kind: [");
     world.rules[0].send_replace(read(&world));
@@ -558,11 +560,11 @@ async fn the_consumers_of_rules_deleted_while_no_process_ran_are_dropped() {
     assert_eq!(world.journal.links(None).await.unwrap(), []);
 
     // The third belongs to somebody else, so a person drops it.
-    let refused = world.replicator.drop_consumer("good", "search", None).await.unwrap_err().to_string();
+    let refused = world.replicator.consumers.remove("good", "search", None).await.unwrap_err().to_string();
     assert!(refused.contains("1 pending versions (1B)") && refused.contains("--confirm good"), "{refused}");
-    let unknown = world.replicator.drop_consumer("good", "serch", None).await.unwrap_err().to_string();
+    let unknown = world.replicator.consumers.remove("good", "serch", None).await.unwrap_err().to_string();
     assert_eq!(unknown, "bucket good has no change feed consumer serch; its consumers are: search");
-    world.replicator.drop_consumer("good", "search", Some("good")).await.unwrap();
+    world.replicator.consumers.remove("good", "search", Some("good")).await.unwrap();
     assert_eq!(consumers(&world).await, []);
 }
 
@@ -571,8 +573,8 @@ async fn a_consumer_that_a_rule_needs_is_not_dropped() {
     let world = World::new(&["good"], "{bucket: good}").await;
     world.run();
     world.shows("good", "it runs", |l| l.state == "live").await;
-    let name = world.replicator.consumers().await.unwrap().remove(0).consumer;
-    let refused = world.replicator.drop_consumer("good", &name, Some("good")).await.unwrap_err().to_string();
+    let name = world.replicator.consumers.list().await.unwrap().remove(0).consumer;
+    let refused = world.replicator.consumers.remove("good", &name, Some("good")).await.unwrap_err().to_string();
     assert_eq!(
         refused,
         "rule good uses this consumer to replicate to peer ams; remove ams from the rule, and the consumer is removed automatically"

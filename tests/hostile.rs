@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::StreamExt;
 use isthmus_backend::bundled::BundledStore;
-use isthmus_backend::compat::Store;
+use isthmus_journal::Journal;
 use isthmus_journal::memory::MemoryJournal;
 use isthmus_peer::client::{Connection, Dial, PeerClient, Target};
 use isthmus_peer::frame::bucket::BucketAsk;
@@ -11,10 +11,11 @@ use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use isthmus_peer::frame::reconcile::Answer;
 use isthmus_peer::server::{Counters, KnownPeer, Server, Settings};
 use isthmus_peer::{Ack, Outgoing};
-use isthmus_replicator::compat::receiver::SiteReceiver;
-use isthmus_replicator::outbound::refill::Refill;
+use isthmus_replicator::Replicator;
+use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::SiteReport;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
+use isthmus_rule::refs::Refs;
 use isthmus_support::certificate;
 use isthmus_telemetry::metrics::Metrics;
 use std::path::Path;
@@ -26,6 +27,7 @@ use storage_drive::Drive;
 use storage_drive::memory::MemoryDrive;
 use storage_model::version::{Hlc, Order, Origin, Part, Stamp, Tags, Version, VersionId, VersionKind};
 use storage_object::{BucketDocument, DocumentKind, ListQuery, NewObject, Objects, Versioning};
+use test_support::pair;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -51,7 +53,7 @@ struct World {
     target: Target,
     tasks: TaskTracker,
     next: AtomicU64,
-    _rules: watch::Sender<Snapshot>,
+    _rules: watch::Sender<Resources>,
 }
 
 impl World {
@@ -64,30 +66,23 @@ impl World {
             store.create_bucket(bucket, Versioning::Enabled).await.unwrap();
         }
         let rules = rules(&dir.path().join("rules"));
+        let journal: Arc<dyn Journal> = Arc::new(MemoryJournal::default());
+        let claims = pair::claims("ams", &journal);
         let metrics = Arc::new(Metrics::of("ams"));
-        let store: Arc<dyn Store> = Arc::new(BundledStore(ams.clone()));
-        let (journal, clock) = (Arc::new(MemoryJournal::default()), Arc::new(SystemClock));
-        let receive = SiteReceiver {
-            site_id: "ams".into(),
-            rules: rules.subscribe(),
-            store: store.clone(),
-            journal: journal.clone(),
-            clock: clock.clone(),
-            metrics: metrics.clone(),
-            drills: Default::default(),
-            refill: Arc::new(Refill::new(store, journal, clock)),
-            epochs: Default::default(),
-            conflicts: 0.into(),
-            refused: 0.into(),
-        };
+        let mut shared = pair::shared(Arc::new(BundledStore(ams.clone())), journal, claims, Pace::default());
+        shared.metrics = metrics.clone();
         let own = IdentityFiles::in_folder(&secrets.join("ams"));
+        let identity = Arc::new(Identity::load(own.clone()).await.unwrap());
+        let site = rules.borrow().sites["ams"].clone();
+        let replicator =
+            Replicator::new(&site, shared, Refs::new(dir.path()), identity.clone(), rules.subscribe(), None);
         let known = KnownPeer { site: "fra".into(), peer: "fra".into(), authority: own.authorities[0].clone() };
         let counters = Arc::new(Counters::default());
         let server = Server {
             site: "ams".into(),
-            identity: Arc::new(Identity::load(own).await.unwrap()),
+            identity,
             resolver: Arc::new(move |uri| (uri == certificate::spiffe_id(TRUST, "fra")).then(|| known.clone())),
-            receiver: Arc::new(receive),
+            receiver: replicator.receiver(),
             clock: Arc::new(SystemClock),
             settings: Settings::default(),
             counters: counters.clone(),
@@ -154,7 +149,7 @@ fn outgoing(version: Version) -> Outgoing {
     }
 }
 
-fn rules(dir: &Path) -> watch::Sender<Snapshot> {
+fn rules(dir: &Path) -> watch::Sender<Resources> {
     std::fs::create_dir_all(dir).unwrap();
     let document = |kind: &str, name: &str, spec: &str| {
         let text = format!(
@@ -180,7 +175,7 @@ fn rules(dir: &Path) -> watch::Sender<Snapshot> {
              - {{bucket: logs, prefix: allowed/, deletes: Disabled, documents: Enabled}}"
         ),
     );
-    let snapshot = isthmus_rule::compat::snapshot::read(dir, None).snapshot;
+    let snapshot = isthmus_rule::watch_directory::read(dir, None).snapshot;
     assert!(snapshot.problems.is_empty(), "{:?}", snapshot.problems);
     watch::Sender::new(snapshot)
 }
@@ -388,7 +383,7 @@ async fn every_document_of_no_form_is_refused_counted_named_and_not_kept() {
 
 #[tokio::test]
 async fn a_stopped_line_withdraws_its_own_connection_but_not_that_of_its_successor() {
-    use isthmus_replicator::outbound::send::line::{Line, keep};
+    use isthmus_replicator::outbound::send::line::{Line, maintain};
     let world = World::new().await;
     let (standing, mut shown) = watch::channel(None);
     let mut lines = Vec::new();
@@ -404,7 +399,7 @@ async fn a_stopped_line_withdraws_its_own_connection_but_not_that_of_its_success
             ended: Default::default(),
         };
         let stop = CancellationToken::new();
-        lines.push((tokio::spawn(keep(line, stop.clone())), stop));
+        lines.push((tokio::spawn(maintain(line, None, stop.clone())), stop));
         shown.changed().await.unwrap();
     }
     for ((task, stop), stays_connected) in lines.into_iter().zip([true, false]) {

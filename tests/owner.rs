@@ -12,11 +12,10 @@ use isthmus_peer::frame::bucket::BucketAsk;
 use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::{Ack, Incoming, Receiver};
 use isthmus_replicator::Replicator;
-use isthmus_replicator::compat::receiver::SiteReceiver;
 use isthmus_replicator::outbound::compare::proof::Pace;
-use isthmus_replicator::outbound::send::claim::{Claims, Terms};
+use isthmus_replicator::outbound::send::claim::{Claims, LeaseTiming};
 use isthmus_report::job::JobRequest;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc as blocking};
@@ -32,8 +31,8 @@ use tokio_util::sync::CancellationToken;
 
 const BUCKETS: [&str; 2] = ["logs", "photos"];
 
-/// Terms in tenths of seconds, for what need not be shown with the real ones.
-const SHORT: Terms = Terms {
+/// Leases of tenths of seconds, for the tests that do not need the real durations.
+const SHORT: LeaseTiming = LeaseTiming {
     lease: Duration::from_millis(3_000),
     renew: Duration::from_millis(1_000),
     patience: Duration::from_millis(1_500),
@@ -43,7 +42,7 @@ type OpenJournal = Arc<dyn Fn() -> BoxFuture<'static, Arc<dyn Journal>> + Send +
 
 /// Everything that arrives at the receiving site, in order: link and epoch.
 struct Spy {
-    inner: Arc<SiteReceiver>,
+    inner: Arc<dyn Receiver>,
     heard: Mutex<Vec<(String, u64)>>,
     /// The answer to every version while it is set.
     answer: Mutex<Option<Ack>>,
@@ -100,8 +99,8 @@ struct World {
     fra: Objects,
     ams: Objects,
     spy: Arc<Spy>,
-    rules: watch::Sender<Snapshot>,
-    _ams_rules: watch::Sender<Snapshot>,
+    rules: watch::Sender<Resources>,
+    _ams_rules: watch::Sender<Resources>,
     journal: OpenJournal,
     written: usize,
 }
@@ -180,7 +179,7 @@ impl World {
     }
 
     /// Starts a replicator of `fra`.
-    fn start(&self, name: &str, terms: Terms) -> Instance {
+    fn start(&self, name: &str, terms: LeaseTiming) -> Instance {
         let (store, folder, rules, journal) =
             (BundledStore(self.fra.clone()), self.folder.clone(), self.rules.subscribe(), self.journal.clone());
         let (kill, killed) = oneshot::channel::<()>();
@@ -267,8 +266,8 @@ fn in_memory() -> OpenJournal {
 #[ignore = "slow"]
 async fn a_replicator_knows_how_far_the_others_links_are() {
     let mut world = World::new(in_memory()).await;
-    let one = world.start("one", Terms::default());
-    let two = world.start("two", Terms::default());
+    let one = world.start("one", LeaseTiming::default());
+    let two = world.start("two", LeaseTiming::default());
     until(&mut world, "each owns one link", || one.owned() == 1 && two.owned() == 1).await;
     world.all_arrive().await;
     let known = async {
@@ -295,8 +294,8 @@ async fn a_replicator_knows_how_far_the_others_links_are() {
 #[ignore = "slow"]
 async fn the_link_of_another_replicator_counts_as_running_only_while_it_runs_there() {
     let mut world = World::new(in_memory()).await;
-    let one = world.start("one", Terms::default());
-    let _two = world.start("two", Terms::default());
+    let one = world.start("one", LeaseTiming::default());
+    let _two = world.start("two", LeaseTiming::default());
     world.spy.shows_buckets.store(true, Ordering::Relaxed);
     let other = || one.replicator.report().links.into_iter().find(|link| link.state == "standby");
     until(&mut world, "the other's link runs", || other().is_some_and(|link| link.is_running())).await;
@@ -312,7 +311,7 @@ async fn the_link_of_another_replicator_counts_as_running_only_while_it_runs_the
 #[ignore = "slow"]
 async fn a_rule_that_is_recreated_during_a_transfer_keeps_its_metrics() {
     let mut world = World::new(in_memory()).await;
-    let (one, spy) = (world.start("one", Terms::default()), world.spy.clone());
+    let (one, spy) = (world.start("one", LeaseTiming::default()), world.spy.clone());
     let journal = (world.journal)().await;
     let old_checkpoints = async || {
         let links = journal.links(None).await.unwrap();
@@ -330,7 +329,7 @@ async fn a_rule_that_is_recreated_during_a_transfer_keeps_its_metrics() {
     };
     world.write(1).await;
     wait::until("both links are sending", async || sending_links() == 2).await;
-    world.rules.send_modify(|now| now.rules.rules.values_mut().for_each(|rule| rule.uid.push_str("-again")));
+    world.rules.send_modify(|now| now.rules.values_mut().for_each(|rule| rule.uid.push_str("-again")));
     wait::until("the new links are sending too", async || {
         world.write(1).await;
         sending_links() == 4
@@ -346,8 +345,8 @@ async fn a_rule_that_is_recreated_during_a_transfer_keeps_its_metrics() {
 
 /// What the replicators of a site hold of jobs once all of them are over.
 async fn forgotten(at: &Instance) {
-    at.replicator.end_jobs(|_| false).await.unwrap();
-    assert_eq!(at.replicator.job_report("verify-logs"), None);
+    at.replicator.jobs.end(|_| false).await.unwrap();
+    assert!(at.replicator.jobs.report("verify-logs").is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -366,7 +365,7 @@ async fn a_job_works_whoever_pushes_the_link_on_postgres() {
 async fn jobs_work_at_both_owners(open: OpenJournal) {
     const BEFORE: usize = 30;
     let mut world = World::with(open, "{existingObjects: Disabled}", BEFORE).await;
-    let (one, two) = (world.start("one", Terms::default()), world.start("two", Terms::default()));
+    let (one, two) = (world.start("one", LeaseTiming::default()), world.start("two", LeaseTiming::default()));
     // What is written before a link begins is left where it is too.
     wait::until("each owns one link", async || (one.owned(), two.owned()) == (1, 1)).await;
     world.write(5).await;
@@ -408,13 +407,13 @@ async fn the_part_of_a_killed_owner_is_carried_out_by_the_next() {
 #[ignore = "slow"]
 async fn a_suspended_job_waits_where_it_is() {
     let mut world = World::new(in_memory()).await;
-    let one = world.start("one", Terms::default());
+    let one = world.start("one", LeaseTiming::default());
     until(&mut world, "it owns both links", || one.owned() == 2).await;
     world.all_arrive().await;
     let asked = JobRequest { rule: BUCKETS[0].into(), ..JobRequest::default() };
-    one.replicator.ask_for_job("u", JobRequest { is_suspended: true, ..asked.clone() }).await.unwrap();
+    one.replicator.jobs.submit("u", JobRequest { is_suspended: true, ..asked.clone() }).await.unwrap();
     tokio::time::sleep(Duration::from_secs(3)).await;
-    let waits = one.replicator.job_report("u").unwrap().unwrap();
+    let waits = one.replicator.jobs.report("u").unwrap().unwrap();
     assert!(waits.is_running() && waits.links[0].versions == 0, "{waits:?}");
     assert_eq!(job(&one.replicator, "u", asked).await.verdict, "equal");
 }
@@ -436,8 +435,8 @@ async fn on_postgres() -> (Server, OpenJournal) {
 async fn links_of_a_killed_owner_move_within_20_s_without_loss() {
     let (_server, open) = on_postgres().await;
     let mut world = World::new(open).await;
-    let mut one = world.start("one", Terms::default());
-    let two = world.start("two", Terms::default());
+    let mut one = world.start("one", LeaseTiming::default());
+    let two = world.start("two", LeaseTiming::default());
     until(&mut world, "each owns one link", || one.owned() == 1 && two.owned() == 1).await;
     one.kill();
     let took = until(&mut world, "the other owns both", || two.owned() == 2).await;

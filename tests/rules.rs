@@ -15,10 +15,10 @@ use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::ordered::Slot;
 use isthmus_peer::{Ack, Incoming, Receiver};
 use isthmus_replicator::Replicator;
-use isthmus_replicator::compat::receiver::SiteReceiver;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::cause::DestinationCause;
-use isthmus_rule::compat::snapshot::{LoadedFolder, Snapshot};
+use isthmus_rule::Resources;
+use isthmus_rule::watch_directory::LoadedFolder;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -40,7 +40,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The receiving end, which answers only while its gate is open.
 struct Gate {
-    inner: Arc<SiteReceiver>,
+    inner: Arc<dyn Receiver>,
     heard: AtomicUsize,
     open: watch::Sender<bool>,
     /// Whether it stages changes, unlike a site on an external store.
@@ -105,14 +105,14 @@ struct World {
     ams: Objects,
     gate: Arc<Gate>,
     journal: MemoryJournal,
-    _ams_rules: watch::Sender<Snapshot>,
+    _ams_rules: watch::Sender<Resources>,
 }
 
 /// One life of the replicator of `fra`.
 struct Life {
     replicator: Arc<Replicator>,
     loaded: LoadedFolder,
-    tell: watch::Sender<Snapshot>,
+    tell: watch::Sender<Resources>,
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
@@ -122,7 +122,7 @@ async fn replicator(
     site: &str,
     store: &Objects,
     journal: Arc<MemoryJournal>,
-    rules: watch::Receiver<Snapshot>,
+    rules: watch::Receiver<Resources>,
 ) -> Arc<Replicator> {
     let journal: Arc<dyn Journal> = journal;
     let claims = pair::claims(site, &journal);
@@ -166,8 +166,8 @@ impl World {
     async fn start(&self) -> Life {
         let journal = Arc::new(self.journal.clone());
         let restored =
-            LoadedFolder::restore(isthmus_replicator::state::accepted_documents::load(&*journal).await.unwrap());
-        let loaded = isthmus_rule::compat::snapshot::read(&self.folder.of("fra"), Some(&restored));
+            LoadedFolder::of_rows(isthmus_replicator::state::accepted_documents::load(&*journal).await.unwrap());
+        let loaded = isthmus_rule::watch_directory::read(&self.folder.of("fra"), Some(&restored));
         let (tell, rules) = watch::channel(loaded.snapshot.clone());
         let replicator = replicator(&self.folder, "fra", &self.fra, journal, rules).await;
         let stop = CancellationToken::new();
@@ -178,7 +178,7 @@ impl World {
 
     /// Reads the documents again, as the watcher does.
     fn read_again(&self, life: &mut Life) {
-        life.loaded = isthmus_rule::compat::snapshot::read(&self.folder.of("fra"), Some(&life.loaded));
+        life.loaded = isthmus_rule::watch_directory::read(&self.folder.of("fra"), Some(&life.loaded));
         assert_eq!(life.loaded.snapshot.problems, []);
         life.tell.send_replace(life.loaded.snapshot.clone());
     }
@@ -377,7 +377,7 @@ async fn after_a_restart_a_broken_file_leaves_its_rule_running_and_is_said() {
     let life = world.start().await;
     world.put("a").await;
     world.arrive(LOGS, &["a"]).await;
-    let problems = life.replicator.report().problems;
+    let problems = life.replicator.report().problems.rejected;
     assert!(problems.iter().any(|p| p.place.contains("rule.yaml:") && p.reason == "NotYaml"), "{problems:?}");
     life.end().await;
 }

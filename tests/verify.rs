@@ -5,15 +5,17 @@ use crate::wait;
 use anyhow::Context;
 use async_trait::async_trait;
 use isthmus_backend::bundled::BundledStore;
-use isthmus_backend::compat::Store;
-use isthmus_backend::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Stretch};
+use isthmus_backend::fixture::{MinimalStore, complete};
+use isthmus_backend::{
+    Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, ObjectOperations, Store, Stretch,
+};
 use isthmus_journal::Journal;
 use isthmus_journal::memory::MemoryJournal;
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::job::JobRequest;
 use isthmus_report::{LinkReport, LinkVerify, VerifyReport};
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,7 +49,7 @@ struct Forgetful {
 }
 
 #[async_trait]
-impl Store for Forgetful {
+impl MinimalStore for Forgetful {
     async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
         let mut batch = self.inner.changes(bucket, cursor, limit).await?;
         if self.is_silent.load(Ordering::Relaxed) {
@@ -119,7 +121,7 @@ async fn replicator(
     folder: &Folder,
     site: &str,
     store: Arc<dyn Store>,
-    rules: &watch::Sender<Snapshot>,
+    rules: &watch::Sender<Resources>,
     pace: Pace,
 ) -> Arc<Replicator> {
     let journal: Arc<dyn Journal> = Arc::new(MemoryJournal::default());
@@ -159,7 +161,7 @@ struct World {
     store: Arc<Forgetful>,
     replicator: Arc<Replicator>,
     running: Option<(CancellationToken, JoinHandle<()>)>,
-    rules: [watch::Sender<Snapshot>; 2],
+    rules: [watch::Sender<Resources>; 2],
 }
 
 impl World {
@@ -196,7 +198,7 @@ impl World {
         let loses = AtomicBool::new(setup.loses);
         let [has_expired, is_silent] = [(); 2].map(|()| AtomicBool::new(false));
         let store = Arc::new(Forgetful { inner: BundledStore(fra.clone()), loses, has_expired, is_silent });
-        let sending = replicator(&folder, "fra", store.clone(), &at_fra, setup.pace).await;
+        let sending = replicator(&folder, "fra", complete(store.clone()), &at_fra, setup.pace).await;
         let rules = [at_fra, at_ams];
         let mut world =
             World { folder, fra, healer, ams, ams_drives, store, replicator: sending, running: None, rules };
@@ -221,7 +223,7 @@ impl World {
     async fn lose_the_journal(&mut self) {
         self.stop().await;
         let pace = Setup::default().pace;
-        self.replicator = replicator(&self.folder, "fra", self.store.clone(), &self.rules[0], pace).await;
+        self.replicator = replicator(&self.folder, "fra", complete(self.store.clone()), &self.rules[0], pace).await;
         self.run();
     }
 
@@ -475,7 +477,7 @@ async fn a_compliance_date_set_on_what_is_older_than_the_rule_is_compared_where_
     let ams = BundledStore(world.ams.clone());
     ams.apply_version(BUCKET, old.clone(), Some(body_of("lost/1")), None).await.unwrap();
     let place = async |key| {
-        let mut explained = world.replicator.explain(BUCKET, key, None).await.unwrap();
+        let mut explained = world.replicator.explainer.explain(BUCKET, key, None).await.unwrap();
         explained.versions.remove(0).places.remove(0)
     };
     let found = world.verify_settled().await;
@@ -617,7 +619,7 @@ async fn a_long_pass_resumes_in_another_process_and_takes_recent_changes_first()
     let mut passes: Vec<(u64, u64)> = Vec::new();
     for _ in 0..2 {
         world.stop().await;
-        let shared = pair::shared(world.store.clone(), journal.clone(), pair::claims("fra", &journal), pace);
+        let shared = pair::shared(complete(world.store.clone()), journal.clone(), pair::claims("fra", &journal), pace);
         world.replicator = world.folder.replicator("fra", shared, world.rules[0].subscribe()).await;
         world.run();
         let least = passes.last().map_or(3, |(_, reached)| reached + 3);
@@ -644,11 +646,11 @@ async fn a_repair_sends_nothing_on_a_link_that_is_held_and_says_why() {
     world.shows("nothing waits", |link| link.state == "live" && link.backlog_versions == Some(0)).await;
     let lost = world.put("lost/1").await;
     assert_eq!(world.verify_settled().await.verdict, "different");
-    world.replicator.suspend(Some("to-ams"), None).await.unwrap();
+    world.replicator.commands.suspend(Some("to-ams"), None).await.unwrap();
     world.shows("it is suspended", |link| link.state == "suspended").await;
     let found = world.verify(true).await;
     assert!(found.repaired == 0 && found.held.as_ref().is_some_and(|why| why.contains("suspended")), "{found:?}");
-    world.replicator.resume(Some("to-ams"), None).await.unwrap();
+    world.replicator.commands.resume(Some("to-ams"), None).await.unwrap();
     world.fra.set_lock(BUCKET, Default::default()).await.unwrap();
     world.shows("the buckets do not fit", |link| link.blocked_reason.is_some()).await;
     let found = world.verify(true).await;

@@ -3,9 +3,8 @@ use crate::harness::servers::{Endpoint, Fault, Minio, Proxy, Seen, ceph, moto, u
 use crate::migration::accounts::fixture::{
     Local, MASTER_KEY, SECRET, add_accounts, as_user, assert_findings, ok, rest, send,
 };
-use isthmus_backend::compat::{apply_settings as apply, check_settings as check};
 use isthmus_backend::migration::plan::{Plan, plan};
-use isthmus_backend::migration::settings::read;
+use isthmus_backend::migration::settings::{apply, check, read};
 use isthmus_backend::s3::rest::Rest;
 use serde_json::json;
 use storage_object::{DocumentKind, Versioning};
@@ -173,11 +172,11 @@ async fn settings_follow_minio_and_an_unreadable_one_is_an_error() {
             (Fault::Html(200), "SourceInvalid"),
         ] {
             proxy.set(move |request: &Seen| request.has(query).then_some(fault));
-            assert_eq!(read(&old, "full").await.expect_err(query).reason, reason, "{query}");
+            assert_eq!(read(&old, "full").await.expect_err(query).reason.word(), reason, "{query}");
         }
     }
     proxy.heal();
-    assert_eq!(read(&old, "missing").await.unwrap_err().reason, "SourceBucketNotFound");
+    assert_eq!(read(&old, "missing").await.unwrap_err().reason.word(), "SourceBucketNotFound");
 
     for query in ["encryption", "tagging", "lifecycle", "policy"] {
         ok(&old, &format!("DELETE /full?{query}="), "").await;
@@ -228,7 +227,7 @@ async fn the_plan_counts_everything_names_each_problem_and_only_reads() {
         ["admin:ExportIAM", "admin:GetBucketQuota", "s3:GetBucketPolicy", "s3:GetObject ", "s3:GetObjectTagging"];
     assert_findings(&restricted.findings, &permissions.map(|name| ("AccessDenied", name)));
     assert_eq!(
-        plan(&as_user(&minio.endpoint, "unknown").await, &["full".into()], None).await.unwrap_err().reason,
+        plan(&as_user(&minio.endpoint, "unknown").await, &["full".into()], None).await.unwrap_err().reason.word(),
         "CredentialsInvalid"
     );
 

@@ -23,13 +23,11 @@ pub mod events;
 mod failed_keys;
 mod feed;
 mod freshness;
-pub(crate) mod headers;
 pub mod hidden;
 mod hints;
 pub mod key;
 mod leader;
 pub(crate) mod lifecycle;
-pub mod listing;
 mod locks;
 mod lost_commits;
 mod merge;
@@ -48,14 +46,11 @@ pub(crate) mod schedule;
 mod tests;
 mod watch;
 mod write;
-pub(crate) mod xml;
 
 pub use digest::Digester;
 pub(crate) use failed_keys::FailedKeys;
-pub use freshness::Freshness;
 pub use merge::version_id_of;
-pub use observer::Observer;
-pub use problem::{Cause, Problem};
+pub use problem::Problem;
 pub use read::Opened;
 pub use row::is_provisional;
 pub use watch::BucketState;
@@ -70,6 +65,7 @@ use catalog::Catalog;
 use events::{EventSettings, Events, Hint, HintKind, Hints};
 use futures::FutureExt;
 use isthmus_journal::{Journal, catalog::Catalogs};
+use isthmus_report::ReasonCode;
 use key::KeyGuard;
 use notes::{COMPLETE, CONSUMER, Consumer, Scan};
 use parking_lot::Mutex;
@@ -255,7 +251,7 @@ impl ExternalStore {
 
     /// Sets the buckets that [`ExternalStore::run`] keeps current.
     pub fn watch(&self, buckets: BTreeSet<String>) {
-        Observer(self).watch_prefixes(buckets.into_iter().map(|bucket| (bucket, String::new())));
+        self.watch_prefixes(buckets.into_iter().map(|bucket| (bucket, String::new())));
     }
 
     fn prefixes(&self, bucket: &str) -> Prefixes {
@@ -284,7 +280,7 @@ impl ExternalStore {
 
     /// Scans a whole bucket now. On success, the catalog has every change that was made before the call.
     pub async fn scan(&self, bucket: &str, depth: Depth) -> Result<(), Error> {
-        all_readable(Observer(self).scan_readable(bucket, depth).await?)
+        all_readable(self.scan_readable(bucket, depth).await?)
     }
 
     fn new_scan(&self, bucket: &str, reads_attributes: bool) -> Scan {
@@ -298,7 +294,7 @@ impl ExternalStore {
 
     /// Updates these keys now, including their tags and locks.
     pub async fn refresh(&self, bucket: &str, keys: &[String]) -> Result<(), Error> {
-        all_readable(Observer(self).refresh_readable(bucket, keys).await?)
+        all_readable(self.refresh_readable(bucket, keys).await?)
     }
 
     async fn refresh_key(&self, bucket: &Bucket<'_>, key: &str) -> Result<(), Error> {
@@ -315,7 +311,7 @@ impl ExternalStore {
         let scanned = self.catalog(bucket).await?.note(&COMPLETE).unwrap_or_default();
         let keys = watched.hints.keys();
         if watched.hints.needs_scan_after(scanned.started_millis) {
-            Observer(self).scan_readable(bucket, Depth::Listing).await?;
+            self.scan_readable(bucket, Depth::Listing).await?;
         }
         self.refresh(bucket, &keys).await
     }
@@ -372,7 +368,7 @@ impl ExternalStore {
     pub async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         // Waiting is limited, because the callers would otherwise fail one after the other while the store is down.
         let _turn = tokio::time::timeout(SETTINGS_TTL, self.settings_reads.of(name).lock_owned()).await;
-        let (id, ttl) = (self.bucket_id(name).await?, Observer(self).probe_interval(name, SETTINGS_TTL));
+        let (id, ttl) = (self.bucket_id(name).await?, self.probe_interval(name, SETTINGS_TTL));
         if let Some((info, _)) =
             self.bucket_settings.lock().get(name).filter(|it| it.0.id == id && it.1.elapsed() < ttl)
         {
@@ -559,13 +555,19 @@ impl ExternalStore {
     }
 
     /// Finishes interrupted writes to a key and corrects its order in the store, if that is needed.
-    async fn settle(&self, bucket: &str, key: &str, rows: &row::Rows, entries: &[listing::Entry]) -> Result<(), Error> {
+    async fn settle(
+        &self,
+        bucket: &str,
+        key: &str,
+        rows: &row::Rows,
+        entries: &[crate::s3::listing::Entry],
+    ) -> Result<(), Error> {
         if self.purpose == Purpose::Import || !merge::is_unsettled(rows, entries, self.clock.now_millis()) {
             return Ok(());
         }
         // A key that is locked has a write in progress, which must not hold up a scan.
         drop(self.catalog(bucket).await?.lock(key, catalog::POLL).await?);
-        let unrepaired = |error: &Error| problem::unavailable(Cause::RepairFailed, Problem::of(error).message);
+        let unrepaired = |error: &Error| problem::unavailable(ReasonCode::RepairFailed, Problem::of(error).message);
         let settled = write::settle(self, bucket, key).boxed().await;
         settled.map_err(|error| if problem::is_busy(&error) { error } else { unrepaired(&error) })
     }

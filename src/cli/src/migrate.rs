@@ -12,10 +12,10 @@ use crate::shared::unchecked::UncheckedSections;
 use crate::shared::{socket, watch};
 use isthmus_admin::setup::migration::{Change, Setup};
 use isthmus_backend::migration::plan;
-use isthmus_report::cause::MigrationCause;
+use isthmus_report::ReasonCode;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::migration::{MigrationReport, Phase};
-use isthmus_report::verification::{Outcome, link_outcome};
+use isthmus_report::verification::Outcome;
 use isthmus_rule::migration::DesiredPhase;
 use isthmus_support::exit;
 use source::SourceArgs;
@@ -155,9 +155,7 @@ async fn cut_over(args: &ChangeArgs) -> Result<u8, socket::Error> {
             report.buckets.iter().filter(|it| !it.phase.is_final() && it.phase != Phase::RolledBack).collect();
         if let Some(coverage) = coverage.iter().find(|it| it.from == report.from && !waiting.is_empty()) {
             let unchecked = output::escaped(&coverage.unchecked).into_iter();
-            let unchecked = unchecked.filter(|it| {
-                !args.compare_contents || MigrationCause::of(it) != Some(MigrationCause::ContentsUnchecked)
-            });
+            let unchecked = unchecked.filter(|it| !args.compare_contents || it.reason != ReasonCode::Contents);
             for line in text::unchecked(unchecked).lines() {
                 eprintln!("{line}");
             }
@@ -170,7 +168,7 @@ async fn cut_over(args: &ChangeArgs) -> Result<u8, socket::Error> {
                 eprintln!("{line}");
             }
             // Versions that are still being copied are checked while they are.
-            if compared.links.iter().any(|link| matches!(link_outcome(link), Outcome::Different | Outcome::Unknown)) {
+            if compared.links.iter().any(|link| matches!(link.outcome(), Outcome::Different | Outcome::Unknown)) {
                 eprintln!("NOT CUT OVER  the contents of bucket {} are not known to be equal", bucket.bucket);
                 return Ok(verify::code(&compared));
             }

@@ -6,13 +6,11 @@
 //! steps, and the CLI and admin socket show the resulting [`report::Report`].
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
-mod compat;
 pub mod cost;
 pub mod endpoint;
 pub mod ledger;
 pub mod machine;
 pub mod report;
-pub mod trend;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

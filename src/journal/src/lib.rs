@@ -10,7 +10,9 @@ mod brake;
 pub mod catalog;
 mod columns;
 mod id_map;
+#[cfg(any(test, feature = "fixtures"))]
 pub mod memory;
+mod pool_queue;
 pub mod postgres;
 pub mod reach;
 mod sql;
@@ -42,11 +44,14 @@ pub struct LinkId {
 }
 
 /// Why a call to the journal failed.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The journal is unreachable or full, and nothing was written. The call can be retried.
+    /// The journal is unreachable, and nothing was written. The call can be retried.
     #[error("journal is unavailable: {0}")]
     Unavailable(String),
+    /// The journal has no free space, and nothing was written. The call can be retried.
+    #[error("journal is unavailable: {0}")]
+    Full(String),
     /// Another process has taken over the link, and has a higher epoch (fencing token). The caller must stop the link.
     #[error("another replicator took over the link: the current epoch is {current}, but this write used epoch {ours}")]
     Fenced { ours: u64, current: u64 },
@@ -58,25 +63,25 @@ pub enum Error {
     Unusable(String),
 }
 
-/// The ending that marks a lack of space in [`Error::Unavailable`], because the released enum cannot get a variant for it.
-const FULL: &str = " is full";
-
 impl Error {
     /// Returns a temporary error. The backend decides `is_full` by its error code.
     fn unavailable(message: String, is_full: bool) -> Self {
-        let lacks_mark = is_full && !message.ends_with(FULL);
-        Error::Unavailable(if lacks_mark { format!("{message}; the journal{FULL}") } else { message })
+        if !is_full {
+            return Error::Unavailable(message);
+        }
+        let says_so = message.ends_with(" is full");
+        Error::Full(if says_so { message } else { format!("{message}; the journal is full") })
     }
 
     /// Whether the same call may succeed later.
     pub fn is_retryable(&self) -> bool {
-        matches!(self, Error::Unavailable(_))
+        matches!(self, Error::Unavailable(_) | Error::Full(_))
     }
 
     /// The failure to show in the site's status, or `None` if the journal itself works.
     pub fn failure(&self) -> Option<Failure<JournalCause>> {
         match self {
-            Error::Unavailable(message) if message.ends_with(FULL) => Some(Failure::new(JournalCause::Full, self)),
+            Error::Full(_) => Some(Failure::new(JournalCause::Full, self)),
             Error::Unavailable(_) => Some(Failure::new(JournalCause::Unreachable, self)),
             Error::Unusable(_) => Some(Failure::new(JournalCause::Corrupt, self)),
             Error::Fenced { .. } | Error::EpochTooHigh { .. } => None,
@@ -96,7 +101,7 @@ pub enum Settings {
 /// Opens the journal, creating it if necessary.
 ///
 /// # Errors
-/// [`Error::Unusable`] needs manual repair. [`Error::Unavailable`] may be temporary.
+/// [`Error::Unusable`] needs manual repair. [`Error::Unavailable`] and [`Error::Full`] may be temporary.
 pub async fn open(settings: &Settings) -> Result<Arc<dyn Journal>, Error> {
     Ok(match settings {
         Settings::Sqlite(file) => Arc::new(sqlite::SqliteJournal::open(file).await?),
@@ -134,13 +139,13 @@ pub enum Claim {
     /// The lease was granted, and the caller owns the link. `epoch` is the fencing token for its writes.
     Owned { epoch: u64 },
     /// The lease was not granted. Either the process named in `by` holds it, or `by` is `None` and the lease has been
-    /// free for less than [`ClaimTerms::patience`].
+    /// free for less than [`ClaimRequest::patience`].
     Held { by: Option<String> },
 }
 
 /// The parameters for acquiring a link's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClaimTerms {
+pub struct ClaimRequest {
     /// The lowest epoch (fencing token) to grant. It must exceed every epoch that the peer has seen for this link.
     pub at_least: u64,
     /// How long the lease lasts without a renewal.
@@ -171,7 +176,7 @@ type Lease<'a> = (i64, &'a str, &'a str);
 #[async_trait]
 pub trait Journal: Send + Sync + 'static {
     /// Acquires the lease on a link unless another process holds it. Each acquisition increases the link's epoch (fencing token).
-    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error>;
+    async fn claim(&self, link: &LinkId, holder: &str, request: ClaimRequest) -> Result<Claim, Error>;
     /// Renews a holder's leases, given as link and epoch. It also records that the holder is alive and can run
     /// `links_wanted` links, where 0 means that it is shutting down.
     async fn renew(
@@ -259,10 +264,8 @@ pub trait Journal: Send + Sync + 'static {
         self.set_verb_state(subject, state).await.map(|()| true)
     }
 
-    /// Returns the catalogs of external buckets. By default there are none, and creating one fails with [`Error::Unusable`].
-    fn catalogs(&self) -> Arc<dyn catalog::Catalogs> {
-        Arc::new(catalog::unsupported::Unsupported)
-    }
+    /// Returns the catalogs of external buckets.
+    fn catalogs(&self) -> Arc<dyn catalog::Catalogs>;
     /// Returns the same catalogs for a few calls that must not wait behind a backlog.
     fn urgent_catalogs(&self) -> Arc<dyn catalog::Catalogs> {
         self.catalogs()

@@ -1,9 +1,12 @@
 //! An in-memory journal for tests and simulations. Clones share their state, so a test simulates a crash by dropping
 //! the replicator and giving a clone to a new one.
+//!
+//! Only builds for tests contain it. It cannot live in a test crate, because this crate's unit tests run the conformance suite on
+//! it, and they would see another copy of the trait.
 use super::catalog::Catalogs;
 use super::catalog::memory::MemoryCatalogs;
 use super::sql::GROWING_TABLES;
-use super::{CONFLICTS_MAX, Claim, ClaimTerms, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
+use super::{CONFLICTS_MAX, Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
 use async_trait::async_trait;
 use isthmus_link::{Checkpoint, Record, Row, RowState};
 use isthmus_report::JournalReport;
@@ -60,13 +63,13 @@ impl MemoryJournal {
     pub fn with_clock(clock: Arc<dyn Clock>) -> Self {
         MemoryJournal { state: Arc::default(), clock }
     }
-    /// Simulates a full journal: while `full` is set, every write returns [`Error::Unavailable`].
+    /// Simulates a full journal: while `full` is set, every write returns [`Error::Full`].
     pub fn set_full(&self, full: bool) {
         self.state.lock().full = full;
     }
     fn lock_for_write(&self) -> Result<MutexGuard<'_, State>, Error> {
         let state = self.state.lock();
-        if state.full { Err(Error::Unavailable("the journal is full".into())) } else { Ok(state) }
+        if state.full { Err(Error::Full("the journal is full".into())) } else { Ok(state) }
     }
 }
 
@@ -81,17 +84,17 @@ impl State {
 
 #[async_trait]
 impl Journal for MemoryJournal {
-    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error> {
+    async fn claim(&self, link: &LinkId, holder: &str, request: ClaimRequest) -> Result<Claim, Error> {
         let mut state = self.lock_for_write()?;
         let now = self.clock.now_millis();
         let entry = state.links.entry(link.clone()).or_insert(Link { expires: now, ..Link::default() });
-        if entry.holder != holder && now < entry.expires + millis(terms.patience) {
+        if entry.holder != holder && now < entry.expires + millis(request.patience) {
             let is_held = now < entry.expires && !entry.holder.is_empty();
             return Ok(Claim::Held { by: is_held.then(|| entry.holder.clone()) });
         }
-        entry.epoch = super::next_epoch(entry.epoch, terms.at_least)?;
+        entry.epoch = super::next_epoch(entry.epoch, request.at_least)?;
         entry.holder = holder.into();
-        entry.expires = now + millis(terms.lease);
+        entry.expires = now + millis(request.lease);
         Ok(Claim::Owned { epoch: entry.epoch })
     }
     async fn renew(
@@ -316,8 +319,8 @@ mod tests {
         let journal = MemoryJournal::with_clock(clock.clone());
         let link = LinkId { rule: "r".into(), bucket: "b".into(), peer: "p".into() };
         let lease = Duration::from_secs(10);
-        let hasty = ClaimTerms { at_least: 0, lease, patience: Duration::ZERO };
-        let patient = ClaimTerms { patience: Duration::from_secs(5), ..hasty };
+        let hasty = ClaimRequest { at_least: 0, lease, patience: Duration::ZERO };
+        let patient = ClaimRequest { patience: Duration::from_secs(5), ..hasty };
         assert_eq!(journal.claim(&link, "a", hasty).await.unwrap(), Claim::Owned { epoch: 1 });
         assert_eq!(journal.renew("a", 1, &[], lease).await.unwrap().holders, 1);
         clock.set(10_999);
@@ -333,10 +336,10 @@ mod tests {
     async fn a_full_journal_refuses_writes_and_still_reads() {
         let journal = MemoryJournal::default();
         let link = LinkId { rule: "r".into(), bucket: "b".into(), peer: "p".into() };
-        let terms = ClaimTerms { at_least: 0, lease: Duration::from_secs(15), patience: Duration::ZERO };
-        let Claim::Owned { epoch } = journal.claim(&link, "me", terms).await.unwrap() else { panic!("it is free") };
+        let request = ClaimRequest { at_least: 0, lease: Duration::from_secs(15), patience: Duration::ZERO };
+        let Claim::Owned { epoch } = journal.claim(&link, "me", request).await.unwrap() else { panic!("it is free") };
         journal.set_full(true);
-        assert!(matches!(journal.record(&link, epoch, &Record::default()).await, Err(Error::Unavailable(_))));
+        assert!(matches!(journal.record(&link, epoch, &Record::default()).await, Err(Error::Full(_))));
         assert_eq!(journal.load(&link, 10).await.unwrap(), (None, vec![]));
         journal.set_full(false);
         journal.record(&link, epoch, &Record::default()).await.unwrap();

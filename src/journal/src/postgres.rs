@@ -7,7 +7,6 @@
 mod failover;
 mod owner;
 mod pooler;
-pub(super) mod queue;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -15,14 +14,14 @@ mod tests;
 use super::catalog::Catalogs;
 use super::catalog::sql::PostgresCatalogs;
 use super::columns::uint;
+use super::pool_queue::{CONNECT_WAIT, Queue};
 use super::sql::{self, code, int};
-use super::{Claim, ClaimTerms, Conflict, EPOCH_MAX, Error, Journal, Lease, LinkId, Mapped, Renewed, Upload};
+use super::{Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, Lease, LinkId, Mapped, Renewed, Upload};
 use async_trait::async_trait;
 use backon::{ExponentialBuilder, Retryable};
 use isthmus_link::{Checkpoint, Record, Row};
 use isthmus_report::JournalReport;
 use parking_lot::Mutex;
-use queue::Queue;
 use sqlx::migrate::MigrateError;
 use sqlx::postgres::{PgArguments, PgConnectOptions, PgConnection, PgPool, PgPoolOptions, PgSslMode};
 use sqlx::query::Query;
@@ -33,6 +32,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
+use storage_core::text_file;
 use storage_model::version::VersionId;
 use tokio::time::Instant;
 
@@ -44,8 +44,6 @@ pub(super) const MIGRATIONS: [(&str, &str); 5] = [
     ("0011_reason", include_str!("../migrations/postgres/0011_reason.sql")),
 ];
 
-/// How long a call waits for its turn, and then again for a connection.
-const CONNECT_WAIT: Duration = Duration::from_secs(5);
 /// How long a start waits for a database that does not answer yet.
 const START_WAIT: Duration = Duration::from_secs(30);
 /// How long the tables must be missing before they are created again. Every link lease of the lost database has expired by
@@ -276,7 +274,7 @@ fn pauses() -> ExponentialBuilder {
 
 async fn read_options(settings: &Settings) -> Result<PgConnectOptions, Error> {
     let file = settings.url_file.display();
-    let text = tokio::fs::read_to_string(&settings.url_file)
+    let text = text_file::read_async(&settings.url_file)
         .await
         .map_err(|e| Error::Unusable(format!("cannot read {file}: {e}; this file must contain the PostgreSQL URL")))?;
     // The scheme is checked here because the parser takes any. Its error is dropped because it may quote the URL, and
@@ -308,7 +306,7 @@ fn is_socket(options: &PgConnectOptions) -> bool {
 
 /// Whether the PostgreSQL URL in `url_file` refers to a Unix socket.
 pub fn names_unix_socket(url_file: &std::path::Path) -> bool {
-    let options = std::fs::read_to_string(url_file).ok().and_then(|url| PgConnectOptions::from_str(url.trim()).ok());
+    let options = text_file::read(url_file).ok().and_then(|url| PgConnectOptions::from_str(url.trim()).ok());
     options.is_some_and(|options| is_socket(&options))
 }
 
@@ -330,7 +328,7 @@ fn address(options: &PgConnectOptions) -> String {
         "postgres {host}:{}/{}",
         options.get_port(),
         // An unescaped `/` in a password moves the rest of it into the database name.
-        storage_services::config::redact_url(options.get_database().unwrap_or_else(|| options.get_username()))
+        storage_core::redact::redact_url(options.get_database().unwrap_or_else(|| options.get_username()))
     )
 }
 
@@ -344,6 +342,7 @@ fn open_error(options: &PgConnectOptions, e: sqlx::Error) -> Error {
     };
     match Error::from(e) {
         Error::Unavailable(m) if hint.is_empty() => Error::Unavailable(format!("{}: {m}", address(options))),
+        Error::Full(m) => Error::Full(format!("{}: {m}", address(options))),
         Error::Unavailable(m) | Error::Unusable(m) => Error::Unusable(format!("{}: {m}{hint}", address(options))),
         other => other,
     }
@@ -369,11 +368,11 @@ crate::statements::define!(
 #[async_trait]
 #[isthmus_macros::outline]
 impl Journal for PostgresJournal {
-    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error> {
-        if terms.at_least > EPOCH_MAX {
-            return Err(Error::EpochTooHigh { epoch: terms.at_least });
+    async fn claim(&self, link: &LinkId, holder: &str, request: ClaimRequest) -> Result<Claim, Error> {
+        if request.at_least > EPOCH_MAX {
+            return Err(Error::EpochTooHigh { epoch: request.at_least });
         }
-        self.attempt(|| owner::claim(&self.pool, link, holder, terms)).await
+        self.attempt(|| owner::claim(&self.pool, link, holder, request)).await
     }
 
     async fn renew(

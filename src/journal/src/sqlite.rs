@@ -11,7 +11,7 @@ use super::catalog::sql::SqliteCatalogs;
 use super::columns::{blob, uint};
 use super::sql::{self, int};
 use super::stored::Writer;
-use super::{Claim, ClaimTerms, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
+use super::{Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
 use async_trait::async_trait;
 use isthmus_link::{Checkpoint, Record, Row, RowState};
 use isthmus_report::JournalReport;
@@ -143,6 +143,7 @@ fn open_error(path: &Path, e: sqlx::Error) -> Error {
         if lacks_inodes { "; its file system has run out of inodes, so delete files or enlarge it" } else { "" };
     match Error::from(e) {
         Error::Unavailable(m) => Error::Unavailable(format!("{}: {m}{cause}", path.display())),
+        Error::Full(m) => Error::Full(format!("{}: {m}{cause}", path.display())),
         Error::Unusable(m) => Error::Unusable(format!("{}: {m}{cause}", path.display())),
         other => other,
     }
@@ -262,10 +263,10 @@ crate::statements::define!(
 #[async_trait]
 #[isthmus_macros::outline]
 impl Journal for SqliteJournal {
-    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error> {
+    async fn claim(&self, link: &LinkId, holder: &str, request: ClaimRequest) -> Result<Claim, Error> {
         self.epochs.lock().remove(link);
         let epoch =
-            self.write(Write::Claim { link: link.clone(), holder: holder.into(), at_least: terms.at_least }).await?;
+            self.write(Write::Claim { link: link.clone(), holder: holder.into(), at_least: request.at_least }).await?;
         self.epochs.lock().entry(link.clone()).and_modify(|known| *known = epoch.max(*known)).or_insert(epoch);
         Ok(Claim::Owned { epoch })
     }

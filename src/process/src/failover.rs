@@ -6,8 +6,8 @@ mod standby;
 use super::Failed::{self, Configuration, Internal};
 use super::listener::Listeners;
 use super::private_files::PrivateFiles;
+use super::remote_store::RemoteStore;
 use super::replication::Replication;
-use super::replicator::RemoteStore;
 use anyhow::{Context, anyhow};
 use isthmus_backend::bundled::network::NetworkStore;
 use isthmus_backend::{self as store, Completeness, ObjectOperations};
@@ -199,7 +199,7 @@ async fn take_or_create(
             anyhow::bail!(Waiting("a replicator without journal_in_store is active"));
         }
         // Every link registers a consumer, except one that imports.
-        let resources = replication.snapshot().rules;
+        let resources = replication.snapshot();
         let is_new = matches!(store.completeness(None).await?, Some((Completeness::Unchecked, _)))
             || (resources.foreign.is_empty() && resources.migrations.is_empty() && store.consumers().await?.is_empty());
         let has_waited = unserved_since.get_or_insert_with(Instant::now).elapsed() > EARLIER_JOURNAL_WAIT;

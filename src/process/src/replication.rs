@@ -3,7 +3,8 @@
 use super::Failed;
 use super::Failed::{Configuration, Internal};
 use super::listener::{Listener, Listeners};
-use super::site_node::hooks::NodeHooks;
+use super::node_hooks::NodeHooks;
+use super::own_site::{identity, own_site};
 use super::watching::Watching;
 use anyhow::{Context, anyhow};
 use isthmus_admin::api as admin_api;
@@ -30,19 +31,17 @@ use isthmus_replicator::operations::{failover, migration, teams};
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_replicator::outbound::refill;
 use isthmus_replicator::outbound::resources::SiteResources;
-use isthmus_replicator::outbound::send::claim::{Claims, Terms};
+use isthmus_replicator::outbound::send::claim::{Claims, LeaseTiming};
 use isthmus_replicator::sharing::shared_accounts::SharedAccounts;
 use isthmus_replicator::sharing::site_sync::SiteSync;
 use isthmus_replicator::sharing::team_keys::TeamKeys;
 use isthmus_replicator::state::store_users::UserStates;
 use isthmus_replicator::state::{accepted_documents, store_users};
-use isthmus_replicator::{Replicator, admin, declare_loss, having_had_peers};
+use isthmus_replicator::{Replicator, admin};
 use isthmus_report::OtherCertificates;
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::Snapshot;
 use isthmus_rule::watch_directory::{self, LoadedFolder};
-use isthmus_rule::{SiteDoc, site_replication};
+use isthmus_rule::{Resources, SiteDoc, site_replication};
 use isthmus_telemetry::exported_spans::SpanMetrics;
 use isthmus_telemetry::metrics::Metrics;
 use isthmus_telemetry::trace;
@@ -57,8 +56,6 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 /// A replicator whose resources, certificates and journal are loaded, but whose ports are not bound yet.
 pub struct Replication {
-    /// A copy of the settings in their released form.
-    pub settings: config::compat::Replicator,
     /// The Site resource that this process serves, as loaded at startup.
     pub site: SiteDoc,
     refs: Refs,
@@ -123,12 +120,11 @@ impl Replication {
             let identity = identity(&site, &refs).await.context("cannot read the site's certificate");
             (site, identity.map_err(Configuration)?, Source::Folder(Box::new(loaded)))
         };
-        let released = settings.clone().into();
-        Ok(Replication { settings: released, site, refs, source, identity, journal, workers, config: settings })
+        Ok(Replication { site, refs, source, identity, journal, workers, config: settings })
     }
 
     /// Returns the current resources.
-    pub(super) fn snapshot(&self) -> Snapshot {
+    pub(super) fn snapshot(&self) -> Resources {
         match &self.source {
             Source::Folder(loaded) => watch_directory::read(&self.config.rules_dir, Some(loaded)).snapshot,
             Source::Kubernetes(watching) => watching.tell.borrow().clone(),
@@ -256,7 +252,7 @@ impl Bound {
 
     /// Replicates until `stop` is cancelled, then drains the links. The health probes keep responding until `ended` is
     /// cancelled.
-    pub(crate) async fn run_on(
+    pub(crate) async fn run(
         self,
         store: Arc<dyn Store>,
         metrics: Metrics,
@@ -285,8 +281,8 @@ impl Bound {
             self;
         let Listeners { peers, admin: public, socket: local } = listeners;
         let owns_socket = matches!(local, Listener::Socket(_));
-        let Replication { config: settings, settings: _, site, refs, source, identity, journal, workers } = opened;
-        metrics.keep_link_records(settings.compact_metrics, clock.clone());
+        let Replication { config: settings, site, refs, source, identity, journal, workers } = opened;
+        metrics.configure(settings.compact_metrics, clock.clone());
         metrics.collect(isthmus_telemetry::crashes::CrashMetrics);
         let counters = Arc::new(Counters::default());
         metrics.collect(isthmus_telemetry::peer_listener::PeerListenerMetrics(counters.clone()));
@@ -302,7 +298,7 @@ impl Bound {
         let holder = format!("{}-{}", site.site_id, storage_drive::entropy::id().as_simple());
         let shared = SiteResources {
             store: store.clone(),
-            claims: Arc::new(Claims::new(journal.clone(), holder.clone(), Terms::default())),
+            claims: Arc::new(Claims::new(journal.clone(), holder.clone(), LeaseTiming::default())),
             journal,
             clock: clock.clone(),
             metrics: Arc::new(metrics),
@@ -313,7 +309,7 @@ impl Bound {
             Source::Kubernetes(watching) => (watching.tell.clone(), watching.rules()),
         };
         let with_derived = watch::Sender::new(as_written.borrow_and_update().clone());
-        let rules = Snapshots::Own(with_derived.subscribe());
+        let rules = with_derived.subscribe();
         if let Some(applied) = site.external.clone() {
             let journal = shared.journal.clone();
             let external =
@@ -321,16 +317,10 @@ impl Bound {
             tasks.spawn(workers.scope(ended.clone().run_until_cancelled_owned(external.run(store.clone()))));
         }
         let has_separate_store = store_end.is_none() && node.files.is_none() && site.external.is_none();
-        let replicator = isthmus_replicator::create(
-            &site,
-            shared,
-            refs.clone(),
-            identity.clone(),
-            rules.clone(),
-            provisioning.clone(),
-        );
+        let replicator =
+            Replicator::new(&site, shared, refs.clone(), identity.clone(), rules.clone(), provisioning.clone());
         let had_peers = matches!(&source, Source::Kubernetes(watching) if watching.has_seen_peers());
-        let replicator = Arc::new(having_had_peers(replicator.also_showing(other_certificates), had_peers));
+        let replicator = Arc::new(replicator.also_showing(other_certificates).having_had_peers(had_peers));
         let site_sync = SiteSync::new(site.name.clone(), as_written, with_derived, replicator.members.clone());
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(site_sync.run())));
         let sharing = SharedAccounts::serving(accounts.clone(), replicator.members.clone(), replicator.channel.clone());
@@ -345,7 +335,7 @@ impl Bound {
             replicator.store_ended_at(end);
         }
         if let Some(loss) = loss {
-            declare_loss(&replicator, loss);
+            replicator.declare_loss(loss);
         }
         let (served, serving) = (neighbours.clone(), replicator.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(async move { served.serve(serving).await }));
@@ -373,7 +363,7 @@ impl Bound {
         };
         let uploads = uploads.start();
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(admin::sites::serve(replicator.clone()))));
-        replicator.open_drills(settings.admin_socket.with_file_name("drills"));
+        replicator.drill_runner.open(settings.admin_socket.with_file_name("drills"));
         // Notifies the directory watcher that a resource was written.
         let written = node.files.as_ref().map(|files| files.written.clone()).unwrap_or_default();
         let reporting = replicator.clone();
@@ -428,7 +418,7 @@ impl Bound {
             site: site.site_id,
             identity: identity.clone(),
             resolver: resolver(rules, refs),
-            receiver: isthmus_replicator::receiver_of(&replicator),
+            receiver: replicator.receiver(),
             clock: clock.clone(),
             settings: isthmus_peer::server::Settings::default(),
             counters,
@@ -475,30 +465,11 @@ impl Bound {
     }
 }
 
-pub(super) fn own_site(first: &Snapshot, settings: &config::Replicator) -> anyhow::Result<SiteDoc> {
-    let problems: Vec<_> = first.problems.iter().map(ToString::to_string).collect();
-    let site = first.rules.own_site(settings.site_name.as_deref());
-    site.cloned().map_err(|why| {
-        let found = if problems.is_empty() { String::new() } else { format!("; {}", problems.join("; ")) };
-        match &settings.kubernetes {
-            Some(_) => anyhow!("{why}{found}"),
-            None => anyhow!("{}: {why}{found}", watch_directory::shown(&settings.rules_dir)),
-        }
-    })
-}
-
-/// Loads the peer listener's certificate. The replicator adds the peers' CAs later, because they change with the Peer
-/// resources.
-pub(super) async fn identity(site: &SiteDoc, refs: &Refs) -> anyhow::Result<Arc<Identity>> {
-    isthmus_config::setup::peer_key::finish(&refs.folder(true, &site.tls_secret)?)?;
-    Ok(Arc::new(Identity::load(refs.identity(&site.tls_secret)?).await?))
-}
-
 /// Finds the Peer that a certificate belongs to, under the present documents.
-fn resolver(rules: Snapshots, refs: Refs) -> isthmus_peer::server::Resolver {
+fn resolver(rules: watch::Receiver<Resources>, refs: Refs) -> isthmus_peer::server::Resolver {
     Arc::new(move |uri| {
         let snapshot = rules.borrow();
-        let peer = snapshot.rules.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;
+        let peer = snapshot.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;
         let authority = refs.bundle(peer).ok()?;
         Some(KnownPeer { site: peer.site_id.clone(), peer: peer.name.clone(), authority })
     })

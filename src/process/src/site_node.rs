@@ -3,7 +3,6 @@
 //! - `primary` runs the replicator for one term, and `sharing` keeps each node's files in step with the site's.
 //! - `routing` takes the connections of peers and commands to wherever the replicator runs, and `paused` answers without one.
 //! - `host` is what these share, `message` what they send, and `hooks` what they add to the replicator.
-pub(super) mod hooks;
 mod host;
 mod message;
 mod paused;
@@ -26,6 +25,7 @@ use serde_json::{Value as Json, json};
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
+use storage_core::text_file;
 use storage_node::OpenOptions;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -52,8 +52,7 @@ pub async fn run(
 /// Whether a manifest may have a resource of this kind. Validating thousands of rules would delay the node's start.
 fn mentions(rules_dir: &Path, kind: Kind) -> bool {
     let files = std::fs::read_dir(rules_dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut texts =
-        files.filter(|path| isthmus_rule::watch_directory::is_manifest(path)).flat_map(std::fs::read_to_string);
+    let mut texts = files.filter(|path| isthmus_rule::watch_directory::is_manifest(path)).flat_map(text_file::read);
     texts.any(|text| text.contains(kind.word()))
 }
 

@@ -10,7 +10,6 @@ pub mod explain;
 mod failover;
 pub mod history;
 mod locks;
-mod methods;
 pub mod page;
 mod pools;
 mod recoverable;
@@ -19,11 +18,6 @@ mod restores;
 pub mod sites;
 pub mod suspend;
 pub mod workers;
-/// The former name of [`commands`].
-#[deprecated(note = "use `commands`")]
-pub mod verbs {
-    pub use super::commands::*;
-}
 
 use super::Replicator;
 use crate::inbound::verifications::Scope;
@@ -81,7 +75,7 @@ pub fn public(replicator: Arc<Replicator>) -> Router {
 /// The routes served on the local admin socket, including those that reveal object keys or change state.
 pub fn local(replicator: Arc<Replicator>) -> Router {
     Router::new()
-        .serve(api::GET_SNAPSHOT, status)
+        .serve(api::GET_STATUS, status)
         .serve(api::GET_SOFTWARE, software)
         .serve(api::GET_SITE_REPLICATION, site_replication)
         .serve(api::GET_TEAMS, teams)
@@ -165,11 +159,11 @@ async fn status(State(replicator): State<Arc<Replicator>>, Query(query): Query<S
         };
         others = tokio::join!(timeout(OTHERS_TIMEOUT, links), store).0.unwrap_or_default();
     }
-    let mut snapshot = if query.measure { replicator.measured_snapshot().await } else { replicator.snapshot() };
+    let mut report = if query.measure { replicator.measured_report().await } else { replicator.report() };
     if query.fresh {
-        snapshot.complete_links(&others);
+        report.complete_links(&others);
     }
-    Json(snapshot.merge_problems())
+    Json(report)
 }
 
 async fn site_replication(
@@ -214,7 +208,7 @@ async fn measure_transport(
 }
 
 async fn migrations(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {
-    Json(replicator.migrations.reports(&replicator.rules.borrow().rules))
+    Json(replicator.migrations.reports(&replicator.rules.borrow()))
 }
 
 async fn coverage(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {

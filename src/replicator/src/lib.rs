@@ -15,7 +15,6 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod admin;
-pub mod compat;
 pub mod drill;
 pub mod inbound;
 pub mod monitoring;
@@ -31,21 +30,14 @@ use inbound::completeness::CompletenessCheck;
 use inbound::lost_data::LostDataFetcher;
 use inbound::read::ReadSources;
 use inbound::read::neighbour::Neighbours;
-use inbound::receive::{SiteReceiver, SiteServices, stale_pieces};
+use inbound::receive::{SiteReceiver, stale_pieces};
 use inbound::verifications::Verifications;
 use isthmus_backend::{Cursor, Destinations, Provisioning, Store};
-use isthmus_journal as journal;
 use isthmus_peer::channel::SiteChannel;
 use isthmus_peer::client::{Dial, PeerClient};
-use isthmus_report::cause::Causes;
-use isthmus_report::job::JobRequest;
-use isthmus_report::site_replication::replication_conditions;
-use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, SiteReport, SiteSnapshot, Validity, VerifyReport};
-use isthmus_rule::SiteDoc;
-use isthmus_rule::channel::Snapshots;
+use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, Problems, SiteReport, Validity, VerifyReport};
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::Snapshot;
-use isthmus_telemetry::metrics::encode_with;
+use isthmus_rule::{Resources, SiteDoc};
 use isthmus_telemetry::service_gauges;
 use monitoring::link_status::LinkStatus;
 use operations::consumers::Consumers;
@@ -68,8 +60,8 @@ use state::health::Health;
 use state::readiness::{Phase, Readiness};
 use state::suspensions::SuspensionStore;
 use state::tasks::Tasks;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_core::identity::Identity;
 use storage_core::with_clones;
@@ -95,7 +87,7 @@ pub struct Replicator {
     listener: Arc<Identity>,
     /// Certificates of the other listeners of this process.
     other_certificates: OtherCertificates,
-    rules: Snapshots,
+    rules: watch::Receiver<Resources>,
     tasks: Tasks,
     /// Wakes [`Replicator::run`] to plan the links again: suspensions, drills or migrations have changed.
     replan: Arc<Notify>,
@@ -127,47 +119,31 @@ pub struct Replicator {
     copies: Arc<outbound::import::pull::CopyPulls>,
     completeness: CompletenessCheck,
     receive: Arc<SiteReceiver>,
-    /// The released form of `receive`, once a program has asked for it.
-    released_receiver: OnceLock<Arc<compat::receiver::SiteReceiver>>,
-    /// The released form of the store, once a program has asked for it.
-    released_store: OnceLock<Arc<dyn isthmus_backend::compat::Store>>,
     reads: Arc<ReadSources>,
     lost_data: LostDataFetcher,
-    consumers: Consumers,
+    pub consumers: Consumers,
     protection: Arc<Protection>,
     coordination: Arc<Coordination>,
     pub failover: Arc<operations::failover::Failover>,
     health: Arc<Health>,
-    commands: Commands,
-    explainer: Explainer,
-}
-
-/// Creates a replicator without starting any task. Without `provisioning`, it cannot create or list buckets.
-pub fn create(
-    doc: &SiteDoc,
-    shared: SiteResources,
-    refs: Refs,
-    listener: Arc<Identity>,
-    rules: Snapshots,
-    provisioning: Option<Arc<dyn Provisioning>>,
-) -> Replicator {
-    Replicator::assemble(doc, shared, refs, listener, rules, provisioning)
+    pub commands: Commands,
+    pub explainer: Explainer,
 }
 
 impl Replicator {
-    /// Creates the services, each after those that it uses.
-    fn assemble(
+    /// Creates a replicator without starting any task. Without `provisioning`, it cannot create or list buckets.
+    pub fn new(
         doc: &SiteDoc,
         shared: SiteResources,
         refs: Refs,
         listener: Arc<Identity>,
-        rules: Snapshots,
+        rules: watch::Receiver<Resources>,
         provisioning: Option<Arc<dyn Provisioning>>,
     ) -> Self {
         let (site, site_id) = (doc.name.clone(), doc.site_id.clone());
         let SiteResources { store, journal, clock, metrics, .. } = shared.clone();
         let (tasks, replan, drills, health): (Tasks, Arc<Notify>, Arc<Drills>, Arc<Health>) = Default::default();
-        let refill = Arc::new(with_clones!(Refill::of(store, journal, clock)));
+        let refill = Arc::new(with_clones!(Refill::new(store, journal, clock)));
         let outages = refill.outages.clone();
         let comparer = with_clones!(Comparer { store, clock, refill });
         let connections =
@@ -226,13 +202,11 @@ impl Replicator {
             drills: drills.clone(),
             refill: refill.clone(),
             outages: outages.clone(),
-            site: Some(SiteServices {
-                channel: channel.clone(),
-                members: members.clone(),
-                figures: received.figures.clone(),
-            }),
-            epochs: Arc::default(),
-            counts: Arc::default(),
+            channel: channel.clone(),
+            members: members.clone(),
+            figures: received.figures.clone(),
+            epochs: Default::default(),
+            counts: Default::default(),
         });
         inbound::receive::ordered::serve(&receive, &channel);
         inbound::receive::history::serve(&receive, received.clone(), &channel);
@@ -301,8 +275,6 @@ impl Replicator {
             migrations,
             drills,
             grants,
-            released_receiver: OnceLock::new(),
-            released_store: OnceLock::new(),
             refill,
             health,
         }
@@ -318,6 +290,22 @@ impl Replicator {
     pub fn also_showing(mut self, others: OtherCertificates) -> Self {
         self.other_certificates = others;
         self
+    }
+
+    /// Records whether the site was connected to another site before this process started.
+    pub fn having_had_peers(mut self, had_peers: bool) -> Self {
+        self.completeness.had_peers = had_peers;
+        self
+    }
+
+    /// Begins a resync at the start, because an operator has said that the site has lost data.
+    pub fn declare_loss(&self, loss: outbound::refill::DeclaredLoss) {
+        self.refill.declare(loss);
+    }
+
+    /// Returns the handler to which the peer listener passes incoming requests.
+    pub fn receiver(&self) -> Arc<dyn isthmus_peer::Receiver> {
+        self.receive.clone()
     }
 
     /// Records the position at which the local change feed ended before this process accepted writes. Data loss is detected
@@ -392,13 +380,13 @@ impl Replicator {
         stop.run_until_cancelled(reloader.first_suspensions()).await;
         self.refill.evaluate_start().await;
         while !stop.is_cancelled() {
-            let (snapshot, is_loading) = {
+            let (mut set, is_loading) = {
                 let snapshot = rules.borrow_and_update();
                 (snapshot.clone(), self.members.is_loading())
             };
-            let unmet = snapshot.unmet(&self.site);
-            let Snapshot { rules: mut set, accepted, rule_options, connection_limits: limits, .. } = snapshot;
-            self.links.options.send_replace(rule_options);
+            let unmet = set.unmet(&self.site);
+            // The links keep their resources, and must not keep the much larger saved forms alive.
+            let accepted = std::mem::take(&mut set.accepted);
             self.migrations.lay_over(&mut set);
             self.copies.lay_over(&mut set);
             let has_all_suspensions = self.suspensions.is_complete();
@@ -425,7 +413,7 @@ impl Replicator {
             });
             self.coordination.apply(&set, unmet);
             let apply = async {
-                self.connections.apply(&set, &limits, &self.dial).await;
+                self.connections.apply(&set, &self.dial).await;
                 self.links.apply(set, &successors, &self.connections).await;
                 self.links.may_start.send_replace(has_all_suspensions);
                 documents.keep(&*self.shared.journal, &accepted).await
@@ -483,13 +471,8 @@ impl Replicator {
         self.readiness.phase() == Phase::Ready
     }
 
-    /// Returns the full status report of this site.
+    /// Returns the full status report of this site, from memory.
     pub fn report(&self) -> SiteReport {
-        self.snapshot().into_released()
-    }
-
-    /// Returns the state of this site, from memory.
-    pub fn snapshot(&self) -> SiteSnapshot {
         // This comes first, so that nothing that was read during the start passes for complete.
         let starting = self.readiness.condition(&self.site);
         let now = self.shared.clock.now_millis();
@@ -506,11 +489,12 @@ impl Replicator {
         let of_group = self.members.group_conditions.borrow().clone();
         let consistency = self.status.consistency(&links);
         let passes = [self.health.passes.get().unwrap_or_default(), self.links.turns.passes.list()].concat();
+        let journal_failure = self.links.journal_failure().or_else(|| self.health.journal_failure.get());
         let conditions = [
             Vec::from_iter(starting),
             self.health.crashes(&self.site),
             self.health.overdue(&self.site, &passes, now),
-            replication_conditions(&self.members.report()),
+            self.members.report().conditions(),
             of_group,
             self.failover.reports().iter().flat_map(|group| group.conditions()).collect(),
             self.protection.conditions(),
@@ -518,23 +502,27 @@ impl Replicator {
             self.received.conditions(&links),
             self.received.duplicates(),
             consistency.iter().flat_map(|it| [it.condition(), it.window_condition()]).flatten().collect(),
+            journal_failure.iter().map(|failure| failure.condition(&self.site)).collect(),
         ];
-        let (conditions, guarantees, causes) = (conditions.concat(), self.coordination.reports(), self.causes());
+        let guarantees = self.coordination.reports();
         let snapshot = self.rules.borrow();
         let mut unneeded_consumers =
-            operations::consumers::unneeded(&snapshot.rules, self.health.consumers.get().unwrap_or_default());
+            operations::consumers::unneeded(&snapshot, self.health.consumers.get().unwrap_or_default());
         // The list is up to a minute old, and the consumers of a deleted bucket have gone with it.
         if let Some(store) = store.as_ref().filter(|store| store.usage_error.is_none()) {
             unneeded_consumers.retain(|consumer| store.buckets.iter().any(|it| it.bucket == consumer.bucket));
         }
-        let report = SiteReport {
+        SiteReport {
             site: self.site_id.clone(),
             peers,
             links,
             blocked_incoming: self.status.observations.blocked_incoming(now),
-            migrations: self.migrations.reports(&snapshot.rules),
+            migrations: self.migrations.reports(&snapshot),
             guarantees,
-            problems: snapshot.problems.iter().map(ProblemReport::from).collect(),
+            problems: Problems {
+                rejected: snapshot.problems.iter().map(ProblemReport::from).collect(),
+                conditions: conditions.concat(),
+            },
             conflicts: self.receive.counts.conflicts.load(Ordering::Relaxed),
             frames_refused: self.receive.counts.refused.load(Ordering::Relaxed),
             store_error: self.shared.store.trouble().or_else(|| self.completeness.trouble()),
@@ -550,26 +538,19 @@ impl Replicator {
             other_certificates,
             unneeded_consumers,
             last_drill: self.drill_runner.last(),
-        };
-        SiteSnapshot { report, consistency, passes, conditions, ..Default::default() }.with_causes(&self.site, causes)
-    }
-
-    /// Returns the causes of the errors that [`Replicator::report`] shows as messages.
-    fn causes(&self) -> Causes {
-        let store_tls_failed = self.shared.store.has_tls_failed();
-        let mut causes = Causes { peers: self.connections.causes(), store_tls_failed, ..Causes::default() };
-        self.links.add_causes(&mut causes);
-        causes.journal = causes.journal.or_else(|| self.health.journal_failure.get());
-        causes
+            consistency,
+            passes,
+            has_store_tls_failed: self.shared.store.has_tls_failed(),
+            journal_failure,
+        }
     }
 
     /// All metrics in OpenMetrics text.
     pub fn metrics_text(&self) -> String {
-        let snapshot = self.snapshot();
-        encode_with(
-            &self.shared.metrics,
-            &snapshot,
-            &monitoring::transport::reports(&self.connections, &self.links, &snapshot.report.links),
+        let report = self.report();
+        self.shared.metrics.encode_with(
+            &report,
+            &monitoring::transport::reports(&self.connections, &self.links, &report.links),
             &self.members.report(),
             |gauges| {
                 service_gauges::failover(gauges, &self.failover.reports());
@@ -594,40 +575,6 @@ impl Replicator {
         self.verifications.report(rule)
     }
 
-    /// Returns the request submitted for a job, or `None` if the job is unknown.
-    pub fn job_request(&self, job: &str) -> Option<JobRequest> {
-        self.jobs.request(job)
-    }
-
-    /// Counts the submitted jobs, other than `job`, that are not suspended.
-    pub fn other_jobs(&self, job: &str) -> usize {
-        self.jobs.count_others(job)
-    }
-
-    /// Submits or updates a job for the site's replicators. An unchanged request is not written again.
-    ///
-    /// # Errors
-    /// Returns the journal's errors; the request did not change then. Calling again is safe.
-    pub async fn ask_for_job(&self, job: &str, request: JobRequest) -> Result<(), journal::Error> {
-        self.jobs.submit(job, request).await
-    }
-
-    /// Merges the progress of all replicators on a job. Returns `None` if the job has not been submitted.
-    ///
-    /// # Errors
-    /// Returns a message that says why there is nothing to compare.
-    pub fn job_report(&self, job: &str) -> Option<Result<VerifyReport, String>> {
-        Some(self.jobs.report(job)?.map_err(|why| why.to_string()))
-    }
-
-    /// Stops every job for which `stays` returns false and deletes its progress. Completed repairs remain.
-    ///
-    /// # Errors
-    /// Returns the journal's errors; calling again is safe.
-    pub async fn end_jobs(&self, stays: impl Fn(&str) -> bool) -> Result<(), journal::Error> {
-        self.jobs.end(stays).await
-    }
-
     /// Reports on the links that other processes own. Links whose state cannot be determined are omitted.
     pub async fn others(&self) -> Vec<LinkReport> {
         self.elsewhere.reports().await
@@ -636,33 +583,13 @@ impl Replicator {
     /// Returns the status report with new measurements of all links, including those that other processes own. Each known
     /// lag and backlog accounts for every change that was committed before the call.
     pub async fn measured_report(&self) -> SiteReport {
-        self.measured_snapshot().await.into_released()
-    }
-
-    async fn measured_snapshot(&self) -> SiteSnapshot {
         let links = monitoring::measured_links::reports(&self.status, &self.elsewhere).await;
-        let mut snapshot = self.snapshot();
-        snapshot.consistency = self.status.consistency(&links);
-        snapshot.report.links = links;
-        self.protection.mark_incomplete(&mut snapshot.report.links);
-        snapshot
+        let mut report = self.report();
+        report.consistency = self.status.consistency(&links);
+        report.links = links;
+        self.protection.mark_incomplete(&mut report.links);
+        report
     }
-}
-
-/// Records whether the site was connected to another site before this process started.
-pub fn having_had_peers(mut replicator: Replicator, had_peers: bool) -> Replicator {
-    replicator.completeness.had_peers = had_peers;
-    replicator
-}
-
-/// Begins a resync at the start, because an operator has said that the site has lost data.
-pub fn declare_loss(replicator: &Replicator, loss: outbound::refill::DeclaredLoss) {
-    replicator.refill.declare(loss);
-}
-
-/// Returns the handler to which the peer listener passes a replicator's incoming requests.
-pub fn receiver_of(replicator: &Replicator) -> Arc<dyn isthmus_peer::Receiver> {
-    replicator.receive.clone()
 }
 
 impl Neighbours {

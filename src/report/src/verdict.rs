@@ -1,11 +1,8 @@
 //! Formats a report as text: the verdict on a site, and a link's lag, backlog and reason for being held.
 //!
-//! `report/health.rs` determines the reasons. The command line and the status page call these functions.
+//! `health.rs` determines the reasons. The command line and the status page call these functions.
 use super::redundancy::Safety;
-use super::{LinkReport, SiteReport, SiteSnapshot};
-use crate::answer::suspension_remedy;
-use crate::redundancy::site_safety;
-use crate::site::slow_drives;
+use super::{LinkReport, SiteReport, StoreReport};
 use isthmus_support::words::{bytes, count, seconds, utc};
 pub use storage_protocol::site_roles::{NEEDS_ACTION, Remedy};
 
@@ -62,11 +59,7 @@ pub fn why(link: &LinkReport) -> String {
 pub fn awaits_operator(link: &LinkReport) -> Option<String> {
     let LinkReport { rule, bucket, peer, .. } = link;
     let what = if let Some(suspended) = &link.suspended {
-        format!(
-            "is suspended; {}{}",
-            if suspended.since.is_some() { "run: " } else { "" },
-            suspension_remedy(suspended)
-        )
+        format!("is suspended; {}{}", if suspended.since.is_some() { "run: " } else { "" }, suspended.remedy())
     } else if link.braked_since.is_some() {
         format!("is braked; to replicate its deletes, run: isthmus rule release {rule}")
     } else if link.parked_versions > 0 {
@@ -83,15 +76,14 @@ pub fn at_site(message: &str, site: &str) -> String {
 }
 
 /// The verdict in one line: HEALTHY, or DEGRADED with all findings.
-pub fn headline(snapshot: &SiteSnapshot) -> String {
-    let (word, summary) = word_and_summary(snapshot);
+pub fn headline(report: &SiteReport) -> String {
+    let (word, summary) = word_and_summary(report);
     format!("{word}  {summary}\n\n")
 }
 
 /// The two parts of [`headline`].
-pub fn word_and_summary(snapshot: &SiteSnapshot) -> (&'static str, String) {
-    let report = &snapshot.report;
-    let reasons: Vec<_> = snapshot.findings().into_iter().map(|finding| finding.message).collect();
+pub fn word_and_summary(report: &SiteReport) -> (&'static str, String) {
+    let reasons: Vec<_> = report.findings().into_iter().map(|finding| finding.message).collect();
     let (word, summary) = if reasons.is_empty() {
         ("HEALTHY", format!("site {}, {}", report.site, count(report.links.len(), "link")))
     } else {
@@ -102,16 +94,14 @@ pub fn word_and_summary(snapshot: &SiteSnapshot) -> (&'static str, String) {
 
 /// Returns what is worth knowing about the store, although it does not change the verdict.
 pub fn remarks(report: &SiteReport) -> Vec<String> {
-    let not_reported =
-        site_safety(report).filter(|safety| *safety == Safety::NotReported).map(|safety| safety.to_string());
-    not_reported.into_iter().chain(report.store.as_ref().and_then(slow_drives)).collect()
+    let not_reported = report.safety().filter(|safety| *safety == Safety::NotReported).map(|safety| safety.to_string());
+    not_reported.into_iter().chain(report.store.as_ref().and_then(StoreReport::slow_drives)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::PeerReport;
-    use crate::compat::verdict;
 
     #[test]
     fn many_deletes_are_shown_before_a_brake_holds_them() {
@@ -123,7 +113,7 @@ mod tests {
     #[test]
     fn the_verdict_names_who_is_down_and_what_to_do_next() {
         let peer = |name: &str, is_up| PeerReport { peer: name.into(), is_up, ..PeerReport::default() };
-        let of = |peers| verdict(&SiteReport { site: "fra".into(), peers, ..SiteReport::default() });
+        let of = |peers| headline(&SiteReport { site: "fra".into(), peers, ..SiteReport::default() });
         assert!(of(vec![peer("ams", true)]).starts_with("HEALTHY  site fra, 0 links\n"));
         let both = of(vec![peer("ams", false), peer("osl", true), peer("waw", false)]);
         assert_eq!(both, "DEGRADED  site fra: ams, waw are unreachable: isthmus peer explain ams\n\n");

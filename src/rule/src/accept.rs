@@ -2,68 +2,21 @@
 //!
 //! `rule/kinds.rs` selects the function for a kind. The parsers for sizes, rates and durations are also used by jobs,
 //! drills and the CLI.
+mod changes;
 pub(super) mod migration;
 
-use super::bucket_class::Class;
-use super::failover_group::DeclaredGroup;
-use super::migration::MigrationDoc;
 use super::resource::peer::{Inbound, PeerSpec, ReplicatorPeer, S3Peer};
-use super::resource::peer_options::PeerResource;
 use super::resource::replication_rule::{Forward, Mode, Ordering, ReplicationRuleSpec, TransferClass};
-use super::resource::rule_options::{RuleOptions, RuleResource};
 use super::resource::shared::{Bytes, CaKind, Duration, Switch};
 use super::resource::site::{SiteSpec, StoreS3};
 use super::resource::store_user::StoreUserSpec;
-use super::resource::{Site, StoreUser};
-use super::site_replication::SiteGroup;
+use super::resource::{Peer, ReplicationRule, Site, StoreUser};
 use super::{
-    Brake, Destination, Direction, FileRef, Filter, ForeignDoc, Grant, PeerDoc, Replicate, Rule, SiteDoc, StoreUserDoc,
+    Brake, Destination, Direction, FarDoc, FileRef, Filter, ForeignDoc, Grant, PeerDoc, Replicate, Rule, SiteDoc,
+    StoreUserDoc,
 };
 use std::net::IpAddr;
 use storage_core::access::{Owner, Policy};
-
-/// An individually valid resource, converted to a plain value.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Doc {
-    Site(SiteDoc),
-    /// A Peer of type Replicator, with its `maxConnections`.
-    Peer(PeerDoc, Option<usize>),
-    Foreign(ForeignDoc),
-    /// A ReplicationRule. Its `uid` is empty if the resource has none, and `rule/validate.rs` then derives one.
-    Rule(Rule, RuleOptions),
-    User(StoreUserDoc),
-    Migration(MigrationDoc),
-    SiteGroup(Box<SiteGroup>),
-    FailoverGroup(DeclaredGroup),
-    Class(Class),
-}
-
-impl Doc {
-    /// `(kind, name)` of the resource.
-    pub fn id(&self) -> (&'static str, &str) {
-        match self {
-            Doc::Site(site) => ("Site", &site.name),
-            Doc::Peer(peer, _) => ("Peer", &peer.name),
-            Doc::Foreign(target) => ("Peer", &target.name),
-            Doc::Rule(rule, _) => ("ReplicationRule", &rule.name),
-            Doc::User(user) => ("StoreUser", &user.name),
-            Doc::Migration(migration) => ("Migration", &migration.name),
-            Doc::SiteGroup(group) => ("SiteReplication", &group.name),
-            Doc::FailoverGroup(group) => ("FailoverGroup", &group.name),
-            Doc::Class(class) => ("BucketClass", &class.name),
-        }
-    }
-
-    /// Returns the name of the Site if this is a group: a resource that selects buckets and Peers, and is not in a `RuleSet`.
-    pub(super) fn group_site(&self) -> Option<&str> {
-        match self {
-            Doc::SiteGroup(group) => Some(&group.spec.site_ref.name),
-            Doc::FailoverGroup(group) => Some(&group.spec.site_ref.name),
-            Doc::Class(class) => Some(&class.spec.site_ref.name),
-            _ => None,
-        }
-    }
-}
 
 /// An invalid field, with a message that says how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -118,19 +71,19 @@ fn accept_external_store(store: &StoreS3) -> Result<ForeignDoc, UnusableField> {
     accept_s3_target(String::new(), &s3, None, false).map_err(|error| UnusableField { field: "spec.store.s3", ..error })
 }
 
-pub(super) fn accept_peer(peer: &PeerResource) -> Result<Doc, UnusableField> {
-    let PeerSpec { type_: _, replicator, s3, bandwidth_limit, suspend } = &peer.spec.released;
+pub(super) fn accept_peer(peer: &Peer) -> Result<FarDoc, UnusableField> {
+    let PeerSpec { type_: _, replicator, s3, bandwidth_limit, suspend, max_connections } = &peer.spec;
     let name = peer.metadata.name.clone().unwrap_or_default();
     let bandwidth = parse_rate("spec.bandwidthLimit", bandwidth_limit)?;
     let Some(ReplicatorPeer { site_id, endpoint, tls, inbound, drills, offers, give_users, take_users }) = replicator
     else {
-        if peer.spec.max_connections.is_some() {
+        if max_connections.is_some() {
             let message = "it applies only to a Peer of type Replicator; remove it".into();
             return Err(UnusableField { field: "spec.maxConnections", message });
         }
         let missing = || UnusableField { field: "spec.s3", message: "a Peer of type S3 requires spec.s3".into() };
         let s3 = s3.as_ref().ok_or_else(missing)?;
-        return accept_s3_target(name, s3, bandwidth, *suspend).map(Doc::Foreign);
+        return accept_s3_target(name, s3, bandwidth, *suspend).map(FarDoc::S3);
     };
     let (endpoint, host) = parse_authority("spec.replicator.endpoint", endpoint)?;
     let value = PeerDoc {
@@ -149,8 +102,9 @@ pub(super) fn accept_peer(peer: &PeerResource) -> Result<Doc, UnusableField> {
         take_users: is_on(take_users),
         suspend: *suspend,
         bandwidth,
+        connections_max: max_connections.and_then(|max| usize::try_from(max).ok()),
     };
-    Ok(Doc::Peer(value, peer.spec.max_connections.and_then(|max| usize::try_from(max).ok())))
+    Ok(FarDoc::Site(value))
 }
 
 fn file(kind: &CaKind, name: &str, key: &str) -> FileRef {
@@ -170,7 +124,7 @@ fn s3_endpoint(url: &str, region: &str) -> Result<String, UnusableField> {
         return Ok(url.into());
     }
 
-    let url = storage_services::config::redact_url(url);
+    let url = storage_core::redact::redact_url(url);
     let hint = if has_valid_path || !may_name_account { "" } else { "; for Azurite, set region: azure-blob" };
     let message = format!("invalid endpoint `{url}`: use http://host:port or https://host:port, without a path{hint}");
     Err(UnusableField { field: "spec.s3.endpoint", message })
@@ -193,7 +147,7 @@ fn accept_s3_target(
         probe_interval_millis: parse_millis("spec.s3.probe.interval", &s3.probe.interval)?,
         probe_timeout_millis: parse_millis("spec.s3.probe.timeout", &s3.probe.timeout)?,
         probe_failures: u32::try_from(s3.probe.failure_threshold).unwrap_or(1).max(1),
-        changes: super::changes::ChangesDoc::accept("spec.s3.changes", s3.changes.as_ref())?,
+        changes: changes::accept("spec.s3.changes", s3.changes.as_ref())?,
         suspend,
         bandwidth,
     })
@@ -210,11 +164,11 @@ fn grant(inbound: &Inbound) -> Grant {
     }
 }
 
-pub(super) fn accept_rule(rule: RuleResource, generation: u64) -> Result<Doc, UnusableField> {
-    let spec = &rule.spec.released;
+pub(super) fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rule, UnusableField> {
+    let spec = &rule.spec;
     let r = &spec.replicate;
     let rpo = spec.recovery_point_objective.as_ref();
-    let value = Rule {
+    Ok(Rule {
         uid: rule.metadata.uid.clone().unwrap_or_default(),
         name: rule.metadata.name.clone().unwrap_or_default(),
         site: spec.site_ref.name.clone(),
@@ -246,9 +200,13 @@ pub(super) fn accept_rule(rule: RuleResource, generation: u64) -> Result<Doc, Un
         deciding_site: spec.conditional_writes.as_ref().map(|it| it.deciding_site.clone()),
         synchronous: spec.synchronous.as_ref().map(synchronous).transpose()?,
         suspend: spec.suspend,
+        kms_key: spec.kms_key.clone(),
+        hold_recoverable_deletes: spec.hold_recoverable_deletes,
+        recovery_window: spec.recovery_window.clone(),
+        order_with_window: spec.order_with_window,
+        awaits_default_forward: false,
         generation,
-    };
-    Ok(Doc::Rule(value, rule.spec.options))
+    })
 }
 
 pub(super) fn brake(spec: &super::resource::replication_rule::Brake) -> Result<Brake, UnusableField> {
@@ -292,7 +250,7 @@ pub(super) fn is_on(switch: &Switch) -> bool {
 
 /// Splits an https URL into `host:port` and host. The default port is 443.
 fn parse_authority(field: &'static str, url: &str) -> Result<(String, String), UnusableField> {
-    let shown = storage_services::config::redact_url(url);
+    let shown = storage_core::redact::redact_url(url);
     let wrong =
         || UnusableField { field, message: format!("invalid URL `{shown}`: use https://host:port, without a path") };
     let rest = url.strip_prefix("https://").ok_or_else(wrong)?;

@@ -1,6 +1,6 @@
 //! Imports: rules that replicate an external bucket into a local one, and their validation.
 use super::cause::ProblemCause;
-use super::{Brake, Destination, Filter, Objection, Replicate, Rule, RuleSet, objection};
+use super::{Brake, Destination, Filter, Objection, Replicate, Resources, Rule, objection};
 
 /// The most versions and bytes that an import has in flight. Each version takes at least one HTTP request to the source.
 pub(super) const WINDOW: (usize, u64) = (192, 128 << 20);
@@ -48,6 +48,11 @@ impl Rule {
             rpo_millis: None,
             deciding_site: None,
             synchronous: None,
+            kms_key: None,
+            hold_recoverable_deletes: None,
+            recovery_window: None,
+            order_with_window: None,
+            awaits_default_forward: false,
             suspend: false,
             generation: 1,
         }
@@ -65,7 +70,7 @@ impl Rule {
 }
 
 /// Returns why `rule` cannot join `set`: it is an invalid import, or it conflicts with one of the `related` rules.
-pub(super) fn check(rule: &Rule, set: &RuleSet, related: &[&Rule]) -> Result<(), Objection> {
+pub(super) fn check(rule: &Rule, set: &Resources, related: &[&Rule]) -> Result<(), Objection> {
     let of_source = rule.source().and_then(|source| unsupported_field(rule).or_else(|| unusable_source(source, set)));
     let mut others = related.iter().filter(|other| other.name != rule.name && other.site == rule.site);
     of_source.or_else(|| others.find_map(|other| conflict(rule, other, set))).map_or(Ok(()), Err)
@@ -87,33 +92,33 @@ fn unsupported_field(rule: &Rule) -> Option<Objection> {
         ),
     ];
     let (_, field, why) = fields.into_iter().find(|(is_set, ..)| *is_set)?;
-    Some(objection(field, "InvalidSpec", format!("not supported with spec.source, because {why}; remove the field")))
+    Some(objection(
+        field,
+        ProblemCause::InvalidSpec,
+        format!("not supported with spec.source, because {why}; remove the field"),
+    ))
 }
 
-fn unusable_source(source: &Destination, set: &RuleSet) -> Option<Objection> {
+fn unusable_source(source: &Destination, set: &Resources) -> Option<Objection> {
     let peer = &source.peer;
     if set.peers.contains_key(peer) {
         let message = format!(
             "Peer {peer} is an isthmus site, and a source must be of type S3; create a rule at that site instead"
         );
-        return Some(objection("spec.source.peer", "InvalidSpec", message));
+        return Some(objection("spec.source.peer", ProblemCause::InvalidSpec, message));
     }
     let message = format!("Peer {peer} does not exist or is invalid; create a Peer of type S3 with this name");
-    (!set.foreign.contains_key(peer)).then_some(objection(
-        "spec.source.peer",
-        ProblemCause::PeerNotFound.word(),
-        message,
-    ))
+    (!set.foreign.contains_key(peer)).then_some(objection("spec.source.peer", ProblemCause::PeerNotFound, message))
 }
 
-fn conflict(rule: &Rule, other: &Rule, set: &RuleSet) -> Option<Objection> {
+fn conflict(rule: &Rule, other: &Rule, set: &Resources) -> Option<Objection> {
     if !(rule.is_import() || other.is_import()) || !rule.filter.meets(&other.filter) {
         return None;
     }
     let name = &other.name;
     if rule.is_import() && other.is_import() {
         let message = format!("rule {name} imports the same keys into this bucket; give the rules separate prefixes");
-        return (rule.bucket == other.bucket).then_some(objection("spec.filter", "OverlapsRule", message));
+        return (rule.bucket == other.bucket).then_some(objection("spec.filter", ProblemCause::OverlapsRule, message));
     }
     // Two Peers may name one endpoint. The local buckets are not compared, because a loop can pass through several.
     let place = |end: &Destination| Some((set.foreign.get(&end.peer)?.endpoint.to_lowercase(), end.bucket.clone()));
@@ -124,5 +129,5 @@ fn conflict(rule: &Rule, other: &Rule, set: &RuleSet) -> Option<Objection> {
     let message = format!(
         "rule {name} {does} bucket {bucket} at {endpoint}, so objects could be copied in a loop; remove one of the rules, or give them separate prefixes"
     );
-    Some(objection(field, "ReplicationLoop", message))
+    Some(objection(field, ProblemCause::ReplicationLoop, message))
 }

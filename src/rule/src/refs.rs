@@ -3,7 +3,7 @@
 //!
 //! This module returns paths and checks that files exist, but never reads a secret.
 use super::cause::ProblemCause;
-use super::{FileRef, ForeignDoc, PeerDoc, Problem, RuleSet, SiteDoc, StoreUserDoc};
+use super::{FileRef, ForeignDoc, PeerDoc, Problem, Resources, SiteDoc, StoreUserDoc};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use storage_core::identity::{self, CaBundle, IdentityFiles};
@@ -104,7 +104,7 @@ impl Refs {
     }
 
     /// Reports referenced files that do not exist. The rules stay active, because a file may appear shortly afterwards.
-    pub fn missing(&self, set: &RuleSet) -> Vec<Problem> {
+    pub fn missing(&self, set: &Resources) -> Vec<Problem> {
         let mut problems = Vec::new();
         for site in set.sites.values() {
             self.check(
@@ -136,11 +136,8 @@ impl Refs {
 
     fn check(&self, document: &str, field: &str, references: &[FileRef], problems: &mut Vec<Problem>) {
         for reference in references {
-            let reason = if reference.is_secret {
-                ProblemCause::SecretNotFound.word()
-            } else {
-                ProblemCause::ConfigMapNotFound.word()
-            };
+            let cause =
+                if reference.is_secret { ProblemCause::SecretNotFound } else { ProblemCause::ConfigMapNotFound };
             let message = match self.file(reference) {
                 Ok(path) if path.is_file() => continue,
                 Ok(_) if self.is_watched => {
@@ -150,29 +147,26 @@ impl Refs {
                         "{kind} {name} does not exist, cannot be read or lacks the key {key}; create it in this namespace"
                     )
                 }
-                Ok(path) => format!("file {} does not exist; create it", super::watch_directory::shown(&path)),
+                Ok(path) => format!("file {} does not exist; create it", super::paths::shown(&path)),
                 Err(bad) => bad.to_string(),
             };
-            problems.push(Problem { document: document.into(), place: field.into(), reason, message });
+            problems.push(Problem { document: document.into(), place: field.into(), cause, message });
         }
+    }
+
+    /// Sets whether the files are copied from an API server. Messages then name the Secret or ConfigMap instead of its file.
+    pub fn watched(self, is_watched: bool) -> Refs {
+        Refs { is_watched, ..self }
     }
 }
 
-/// Sets whether the files are copied from an API server. Messages then name the Secret or ConfigMap instead of its file.
-pub fn watched_refs(refs: Refs, is_watched: bool) -> Refs {
-    Refs { is_watched, ..refs }
-}
-
-/// The reason codes of the problems that [`Refs::missing`] reports.
-pub const MISSING_REASONS: [&str; 2] = [ProblemCause::SecretNotFound.word(), ProblemCause::ConfigMapNotFound.word()];
-
 pub(crate) fn is_missing(problem: &Problem) -> bool {
-    ProblemCause::of(problem).is_some_and(ProblemCause::is_missing_file)
+    problem.cause.is_missing_file()
 }
 
 /// Lists all Secrets and ConfigMaps that the resources refer to, as `(is_secret, name)`. This includes the Secret with the
 /// client certificate for the local store.
-pub fn named(set: &RuleSet) -> BTreeSet<(bool, String)> {
+pub fn named(set: &Resources) -> BTreeSet<(bool, String)> {
     let of_store = set.sites.values().flat_map(|site| match &site.external {
         Some(store) => s3_target_references(store),
         None => vec![secret(&site.api_secret, "tls.crt")],
@@ -210,10 +204,10 @@ fn peer_references(peer: &PeerDoc) -> Vec<FileRef> {
     std::iter::once(peer.ca.clone()).chain(peer.crl.clone()).chain(own).collect()
 }
 
-/// Returns the reason code for an error in loading a peer's TLS `files`. The code says whether a revocation list or a
+/// Returns the cause of an error in loading a peer's TLS `files`. It says whether a revocation list or a
 /// certificate is at fault.
-pub fn unusable(files: &IdentityFiles, e: &identity::Error) -> &'static str {
-    if is_about_revocation_list(files, e) { "InvalidCRL" } else { "InvalidCertificate" }
+pub fn unusable(files: &IdentityFiles, e: &identity::Error) -> ProblemCause {
+    if is_about_revocation_list(files, e) { ProblemCause::InvalidCrl } else { ProblemCause::InvalidCertificate }
 }
 
 /// Whether an error in loading a peer's TLS `files` concerns one of its revocation lists.

@@ -2,17 +2,17 @@
 //! drives, certificates, resources and replicators.
 use bytes::Bytes;
 use futures::StreamExt;
-use isthmus_backend::compat::Store;
+use isthmus_backend::Store;
 use isthmus_journal::Journal;
 use isthmus_peer::Receiver;
 use isthmus_peer::server::{Counters, KnownPeer, Server, Settings};
 use isthmus_replicator::Replicator;
-use isthmus_replicator::compat::stores::SiteResources;
 use isthmus_replicator::outbound::compare::proof::Pace;
-use isthmus_replicator::outbound::send::claim::{Claims, Terms};
+use isthmus_replicator::outbound::resources::SiteResources;
+use isthmus_replicator::outbound::send::claim::{Claims, LeaseTiming};
 use isthmus_report::LinkVerify;
 use isthmus_report::job::JobRequest;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use isthmus_rule::refs::Refs;
 use isthmus_support::certificate;
 use isthmus_telemetry::metrics::Metrics;
@@ -72,7 +72,7 @@ pub fn document(kind: &str, name: &str, spec: &str) -> String {
 
 /// A journal that nobody else has.
 pub fn claims(site: &str, journal: &Arc<dyn Journal>) -> Arc<Claims> {
-    Arc::new(Claims::new(journal.clone(), site.into(), Terms::default()))
+    Arc::new(Claims::new(journal.clone(), site.into(), LeaseTiming::default()))
 }
 
 /// Everything a replicator shares between its links.
@@ -133,8 +133,8 @@ impl Folder {
 
     /// The documents of a site as they are now.
     #[track_caller]
-    pub fn read(&self, site: &str) -> watch::Sender<Snapshot> {
-        let snapshot = isthmus_rule::compat::snapshot::read(&self.of(site), None).snapshot;
+    pub fn read(&self, site: &str) -> watch::Sender<Resources> {
+        let snapshot = isthmus_rule::watch_directory::read(&self.of(site), None).snapshot;
         assert!(snapshot.problems.is_empty(), "{:?}", snapshot.problems);
         watch::Sender::new(snapshot)
     }
@@ -143,11 +143,11 @@ impl Folder {
         &self,
         site: &str,
         shared: SiteResources,
-        rules: watch::Receiver<Snapshot>,
+        rules: watch::Receiver<Resources>,
     ) -> Arc<Replicator> {
-        let own = rules.borrow().rules.sites[site].clone();
+        let own = rules.borrow().sites[site].clone();
         let identity = Identity::load(self.files(site)).await.unwrap();
-        Arc::new(Replicator::new(&own, shared, Refs::new(self.0.path()), Arc::new(identity), rules))
+        Arc::new(Replicator::new(&own, shared, Refs::new(self.0.path()), Arc::new(identity), rules, None))
     }
 
     /// Site `ams` listens, to `fra` alone.
@@ -177,10 +177,10 @@ impl Folder {
 
 /// What a job finds of its one link: asked of one replicator of a site, carried out by whoever pushes the link.
 pub async fn job(at: &Replicator, uid: &str, asked: JobRequest) -> LinkVerify {
-    at.ask_for_job(uid, asked).await.unwrap();
+    at.jobs.submit(uid, asked).await.unwrap();
     let ended = async {
         loop {
-            let report = at.job_report(uid).expect("it is asked for").expect("there is a link");
+            let report = at.jobs.report(uid).expect("it is asked for").expect("there is a link");
             if !report.is_running() {
                 return report;
             }

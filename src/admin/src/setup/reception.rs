@@ -3,13 +3,13 @@ use super::failover::{batch, endpoint};
 use super::message::{Answer, Question};
 use super::replication::{ordering, relay};
 use super::users::{self, leak};
-use super::{Error, LocalSite, UNKNOWN_QUESTION, audit, key_rotation};
+use super::{Error, LocalSite, audit, key_rotation, unknown_request};
 use async_trait::async_trait;
 use isthmus_peer::visit::{Reception, Visitor};
 use serde::Serialize;
 use serde_json::from_slice;
 
-/// A request from another site. New ones are added here, because the public [`Question`] cannot gain variants.
+/// A request from another site.
 enum Request {
     Users(users::Message),
     Buckets(batch::Request),
@@ -37,10 +37,6 @@ impl Request {
     }
 }
 
-pub(super) fn unknown_request() -> Error {
-    Error::Unsupported(UNKNOWN_QUESTION.into())
-}
-
 fn encode(answer: impl Serialize) -> Vec<u8> {
     serde_json::to_vec(&answer).expect("an answer has plain fields")
 }
@@ -52,7 +48,7 @@ fn refusal(visitor: &Visitor, error: &Error) -> Answer {
 }
 
 #[async_trait]
-impl Reception for LocalSite<'static> {
+impl Reception for LocalSite {
     async fn answer(&self, visitor: Visitor, request: Vec<u8>) -> Vec<u8> {
         self.peer_requests().respond(visitor, request).await
     }
@@ -61,7 +57,7 @@ impl Reception for LocalSite<'static> {
 /// The service that passes each request of another site to the service that handles it.
 #[derive(Clone, Copy)]
 pub(super) struct PeerRequests<'a> {
-    pub(super) local: &'a LocalSite<'a>,
+    pub(super) local: &'a LocalSite,
 }
 
 impl PeerRequests<'_> {

@@ -9,19 +9,18 @@ use super::message::{Answer, Question};
 use super::replication::half::{Half, extended, needs_grant};
 use super::replication::replicate::Command;
 use super::replication::side::{Remote, Side};
-use super::replication::terms::Terms;
+use super::replication::terms::ReplicationTerms;
 use super::resources::documents::Mode;
 use super::resources::stored::{Inventory, RULE, StoredResource, add_grant};
 use super::site_replication::SiteRequest;
 use isthmus_report::resources::{ResourceReport, RuleOutcome, RuleRequest};
 use isthmus_rule::Rule;
-use isthmus_rule::derived::is_derived_rule;
 use isthmus_support::words::printable;
 
 /// The service that lists resources, and creates and removes rules.
 #[derive(Clone, Copy)]
 pub(super) struct RuleEditor<'a> {
-    pub(super) local: &'a LocalSite<'a>,
+    pub(super) local: &'a LocalSite,
 }
 
 impl RuleEditor<'_> {
@@ -32,7 +31,7 @@ impl RuleEditor<'_> {
     /// Lists the site's resources and derived rules by kind and name.
     pub(super) async fn resources(self) -> Result<Vec<ResourceReport>, Error> {
         let resources = self.inventory().await?.resources;
-        let mut all = Vec::from_iter(self.local.rules.borrow().rules.rules.values().filter_map(report_if_derived));
+        let mut all = Vec::from_iter(self.local.rules.borrow().rules.values().filter_map(report_if_derived));
         // Rendering a thousand resources would block the async threads.
         let render = move || {
             all.extend(resources.into_iter().map(StoredResource::report));
@@ -58,7 +57,7 @@ impl RuleEditor<'_> {
     async fn set_up_rule(self, request: &RuleRequest, recovery_days: Option<u32>) -> Result<RuleOutcome, Error> {
         let RuleRequest { bucket, peer, both, version_deletes, dry_run } = request.clone();
         let version_deletes = version_deletes || recovery_days.is_some();
-        let terms = Terms { send: true, receive: both, version_deletes, ..Terms::default() };
+        let terms = ReplicationTerms { send: true, receive: both, version_deletes, ..ReplicationTerms::default() };
         let half = self.local.replication().half(&peer, &bucket)?;
         half.check_active()?;
         half.check_not_reserved().await?;
@@ -121,7 +120,12 @@ impl RuleEditor<'_> {
     }
 
     /// Tells a peer who manages the resources that its terms would change. A peer that may change nothing learns nothing.
-    pub(super) async fn name_manager(self, peer: &str, bucket: &str, terms: &Terms) -> Result<Answer, Error> {
+    pub(super) async fn name_manager(
+        self,
+        peer: &str,
+        bucket: &str,
+        terms: &ReplicationTerms,
+    ) -> Result<Answer, Error> {
         let _turn = self.local.turn.lock().await;
         let half = self.local.replication().half(peer, bucket)?;
         let here = half.read().await?;
@@ -133,7 +137,7 @@ impl RuleEditor<'_> {
     /// Refuses to change a rule that has no resource of its own.
     pub(super) fn check_not_derived(self, name: &str) -> Result<(), Error> {
         let snapshot = self.local.rules.borrow();
-        let derived = snapshot.rules.rules.get(name).filter(|rule| is_derived_rule(rule));
+        let derived = snapshot.rules.get(name).filter(|rule| rule.is_derived());
         derived.map_or(Ok(()), |rule| Err(Error::Conflict(derived_rule_advice(rule))))
     }
 
@@ -154,7 +158,7 @@ impl RuleEditor<'_> {
             }
         }
         // A pending consent would let the peer bring the rule back.
-        if let Some(rule) = self.local.rules.borrow().rules.rules.get(name) {
+        if let Some(rule) = self.local.rules.borrow().rules.get(name) {
             for destination in &rule.destinations {
                 self.local.replication().consents().remove(
                     &destination.peer,
@@ -165,7 +169,7 @@ impl RuleEditor<'_> {
         }
         self.local.site_replication().keep_windows(|rule| rule.name == name).await?;
         let removed = self.local.documents.remove_rule(name).await.map_err(Error::Resources)?;
-        self.local.wait_until_active(|now| !now.rules.rules.contains_key(name)).await?;
+        self.local.wait_until_active(|now| !now.rules.contains_key(name)).await?;
         Ok(vec![removed])
     }
 }
@@ -179,7 +183,7 @@ fn derived_rule_advice(Rule { name, bucket, .. }: &Rule) -> String {
 }
 
 fn report_if_derived(rule: &Rule) -> Option<ResourceReport> {
-    is_derived_rule(rule).then(|| ResourceReport {
+    rule.is_derived().then(|| ResourceReport {
         kind: RULE.into(),
         name: rule.name.clone(),
         place: "derived".into(),
@@ -189,7 +193,10 @@ fn report_if_derived(rule: &Rule) -> Option<ResourceReport> {
 }
 
 /// Returns the manager of a resource that would change at the peer, and the peer's name for this site.
-pub(super) async fn manager_at_peer(half: &Half<'_>, terms: &Terms) -> Result<Option<(String, String)>, Error> {
+pub(super) async fn manager_at_peer(
+    half: &Half<'_>,
+    terms: &ReplicationTerms,
+) -> Result<Option<(String, String)>, Error> {
     let question = Question::Manager { bucket: half.bucket.into(), terms: terms.clone() };
     match half.local.ask(&half.peer, &question).await? {
         Answer::Manager { managed_by, known_as } => Ok(managed_by.map(|manager| (printable(&manager), known_as))),
@@ -199,7 +206,7 @@ pub(super) async fn manager_at_peer(half: &Half<'_>, terms: &Terms) -> Result<Op
 
 /// Returns the YAML of this site's resources as `terms` needs them, and the first manager among those that must change.
 /// `is_ordered` says that a rule gets commit order if it is new, or gets permanent deletes.
-async fn plan(half: &Half<'_>, here: &Side, terms: &Terms, is_ordered: bool) -> Result<RuleOutcome, Error> {
+async fn plan(half: &Half<'_>, here: &Side, terms: &ReplicationTerms, is_ordered: bool) -> Result<RuleOutcome, Error> {
     let inventory = half.local.rule_editor().inventory().await?;
     let find = |kind: &str, name: &str| {
         inventory.find(kind, name).filter(|resource| resource.fits_schema()).cloned().ok_or_else(|| {

@@ -2,21 +2,21 @@
 use super::bucket_list;
 mod cloud;
 
-use super::headers::{Details, Headers, LEGAL_HOLD, LOCK_DATE, LOCK_MODE};
-use super::listing::{self, Entry, Marker, Page};
-use super::problem::{Cause, Problem, failed, unavailable};
+use super::problem::{Problem, failed, unavailable};
 use super::row::NULL;
-use super::xml::Element;
 use crate::s3::cloud::Cloud;
 use crate::s3::content::rehydration_advice;
-use crate::s3::is_about_credentials;
+use crate::s3::headers::{Details, Headers, LEGAL_HOLD, LOCK_DATE, LOCK_MODE};
+use crate::s3::listing::{self, Entry, Marker, Page};
 use crate::s3::rest::{Request, Response, Rest};
 use crate::s3::vendor::Vendor;
+use crate::s3::xml::Element;
 use crate::{Error, s3};
 use backon::{ExponentialBuilder, Retryable};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use hyper::Method;
+use isthmus_report::ReasonCode;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -102,7 +102,7 @@ impl Remote {
         let pauses = ExponentialBuilder::default().with_min_delay(Duration::from_millis(50)).with_max_times(4);
         let result = Box::pin(attempt.retry(pauses.with_jitter()).when(is_transient)).await;
         let failure = result.as_ref().err().filter(|error| {
-            matches!(error, s3::Error::Unreachable(_) | s3::Error::Silent(_)) || is_about_credentials(error)
+            matches!(error, s3::Error::Unreachable(_) | s3::Error::Silent(_)) || error.is_about_credentials()
         });
         *self.server.failure.lock() = failure.map(ToString::to_string);
         result
@@ -292,7 +292,7 @@ impl Remote {
             marker = next;
         }
         Err(unavailable(
-            Cause::TooManyVersions,
+            ReasonCode::TooManyVersions,
             format!("a key has over {KEY_VERSIONS_MAX} versions; delete older ones"),
         ))
     }

@@ -6,13 +6,14 @@ use super::hints::{HintQueue, Outcome, Pending};
 use super::notes::{ATTRIBUTES_READ, COMPLETE, FAILURE, Notes, REBUILT, RECREATED, RESTARTED, RUNNING, Scan};
 use super::observe::{is_reserved, refresh};
 use super::prefixes::Prefixes;
-use super::problem::{Cause, Problem, is_busy};
+use super::problem::{Problem, is_busy};
 use super::scan::{self, SCANNER};
 use super::schedule::{self, Feed};
-use super::{Depth, ExternalStore, Observer};
+use super::{Depth, ExternalStore};
 use crate::Error;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
+use isthmus_report::ReasonCode;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -117,8 +118,7 @@ pub async fn probe(store: &ExternalStore) {
         let since = Instant::now();
         sleep(TICK).await;
         let bucket = bucket.unwrap_or_default();
-        while store.unreachable().is_none() && since.elapsed() < Observer(store).probe_interval(&bucket, PROBE_INTERVAL)
-        {
+        while store.unreachable().is_none() && since.elapsed() < store.probe_interval(&bucket, PROBE_INTERVAL) {
             sleep(TICK).await;
         }
     }
@@ -260,7 +260,7 @@ impl Watched {
         let mut tried = (Instant::now(), Vec::<String>::new());
         loop {
             sleep(TICK * store.events.slowdown()).await;
-            let keys: Vec<String> = Observer(store).failed_keys(&self.bucket).into_keys().collect();
+            let keys: Vec<String> = store.failed_keys(&self.bucket).into_keys().collect();
             if keys != tried.1 {
                 failing_since = Instant::now();
             }
@@ -293,11 +293,10 @@ impl Watched {
             let problem = worker.pass(pass).await;
             backoff = if problem.is_some() { (backoff * 2).clamp(POLL, BACKOFF_MAX) } else { Duration::ZERO };
             // Keys that stay unreadable must not make a large bucket be listed all the time.
-            let cause = problem.as_ref().and_then(Cause::of_problem);
-            let is_lasting = backoff == BACKOFF_MAX && cause.is_some_and(Cause::affects_one_key);
+            let is_lasting = backoff == BACKOFF_MAX && problem.as_ref().is_some_and(Problem::affects_one_key);
             let pause = since.elapsed() * if is_lasting { 10 } else { 1 };
             // Other failures are in the catalog, where any replicator's scan clears them.
-            *self.failure.lock() = if cause == Some(Cause::JournalUnavailable) { problem } else { None };
+            *self.failure.lock() = problem.filter(|problem| problem.reason == ReasonCode::JournalUnavailable);
             // The pause keeps a stream of requests for scans from occupying the store.
             let interval = store.settings().scan_interval;
             sleep(pause.max(backoff).min(interval)).await;

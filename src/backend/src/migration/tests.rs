@@ -3,7 +3,7 @@ use super::accounts::convert;
 use super::accounts::export::{Export, Root};
 use super::settings::fetch::{self, Fetched};
 use super::{policy, settings};
-use crate::external::xml::Element;
+use crate::s3::xml::Element;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
@@ -108,7 +108,7 @@ fn an_allow_for_an_aws_role_is_left_out_and_a_deny_stops_the_migration() {
         settings::convert("b", &Fetched { policy: Some(json!({"Statement": statement})), ..Fetched::default() })
     };
     assert_eq!(convert("Allow").unwrap().findings[0].code, "PolicyNarrowed");
-    assert_eq!(convert("Deny").unwrap_err().reason, "SettingUnsupported");
+    assert_eq!(convert("Deny").unwrap_err().reason.word(), "SettingUnsupported");
 }
 
 fn damaged(original: Vec<u8>) -> impl Strategy<Value = Vec<u8>> {

@@ -4,9 +4,9 @@ use crate::shared::target::is_remote;
 use anyhow::{Context, anyhow};
 use isthmus_config::setup::CONFIGURATION;
 use isthmus_config::setup::node::STORE;
-use isthmus_config::{self as config, Problem, Role, guess_role};
-use std::fs;
+use isthmus_config::{self as config, Problem, Role};
 use std::path::{Path, PathBuf};
+use storage_core::text_file;
 use storage_services::config::Settings;
 
 /// The valid configuration of a site or a standalone store.
@@ -29,7 +29,7 @@ impl ConfigFile {
     pub fn read(given: &Path) -> Result<ConfigFile, Error> {
         let unreadable = |error| Error::Refused(format!("cannot read the configuration {}: {error}", given.display()));
         let path = std::path::absolute(in_directory(given).as_deref().unwrap_or(given)).map_err(unreadable)?;
-        let text = fs::read_to_string(&path).map_err(unreadable)?;
+        let text = text_file::read(&path).map_err(unreadable)?;
         ConfigFile::parse(path, text).map_err(|problems| Error::Refused(config::listed(&problems)))
     }
 
@@ -41,7 +41,7 @@ impl ConfigFile {
     }
 
     fn parse(path: PathBuf, text: String) -> Result<ConfigFile, Vec<Problem>> {
-        let (settings, socket, is_node) = if guess_role(&text) == Role::Store {
+        let (settings, socket, is_node) = if Role::guess(&text) == Role::Store {
             let store = config::store_text(&path, &text)?;
             (store.store, path.with_file_name(SOCKET), store.cluster.is_some())
         } else {

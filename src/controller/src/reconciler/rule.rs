@@ -5,7 +5,7 @@ use super::{Pass, Reconciler};
 use async_trait::async_trait;
 use isthmus_replicator::Replicator;
 use isthmus_report::Kind;
-use isthmus_rule::watch_kube::{Object, site_ref};
+use isthmus_rule::watch_kube::Object;
 use std::sync::Arc;
 use unsettled::Unsettled;
 
@@ -27,15 +27,15 @@ impl Reconciler for RuleReconciler {
     }
 
     async fn reconcile(&mut self, pass: &mut Pass<'_>) {
-        let selected = self.unsettled.select(&pass.view, pass.state, pass.objects, |id| pass.writer.is_written(id));
+        let selected = self.unsettled.select(&pass.view, pass.objects, |id| pass.writer.is_written(id));
         for (object, links, replicas) in selected {
-            pass.set_status(object, pass.view.status_with_links(object, links, &replicas, &pass.state.causes));
+            pass.set_status(object, pass.view.status_with_links(object, links, &replicas));
         }
         pass.is_busy |= self.unsettled.has_more;
     }
 
     fn needs_finalizer(&self, object: &Object) -> bool {
-        site_ref(object) == self.site.site_name()
+        object.site_ref() == self.site.site_name()
     }
 
     async fn has_ended(&self, object: &Object) -> bool {

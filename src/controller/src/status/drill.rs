@@ -51,8 +51,8 @@ pub enum Stage {
 impl From<Obstacle> for Stage {
     fn from(obstacle: Obstacle) -> Self {
         match obstacle {
-            Obstacle::Waiting(reason, why) => Stage::Pending(reason, why),
-            Obstacle::Refused(reason, why) => Stage::Refused(reason, why),
+            Obstacle::Waiting(cause, why) => Stage::Pending(cause.word(), why),
+            Obstacle::Refused(cause, why) => Stage::Refused(cause.word(), why),
         }
     }
 }
@@ -209,7 +209,7 @@ mod tests {
     use isthmus_drill::Plan;
     use isthmus_drill::cost::{Cost, OneWayCost};
     use isthmus_drill::ledger::AtRisk;
-    use isthmus_drill::trend::Trend;
+    use isthmus_drill::report::trend::Trend;
     use isthmus_rule::request::drill as request;
     use isthmus_rule::watch_kube::Packed;
     use serde_json::{Value as Json, json};

@@ -5,18 +5,15 @@
 use super::site_health::{buckets_scanned, drives_online, healthy, redundancy};
 use super::stalled::stalled;
 use super::{kstatus, reason};
-use isthmus_report::cause::{Causes, ConditionCause, PeerCause};
+use isthmus_report::cause::PeerCause;
 use isthmus_report::consistency::{self, Consistency, PeerWindow, ReplicaState, WindowState};
-use isthmus_report::link::is_standby;
-use isthmus_report::redundancy::site_safety;
-use isthmus_report::{Code, LinkReport, LinkState, PeerReport, SiteReport, SiteSnapshot, Validity};
-use isthmus_rule::cause::ProblemCause;
+use isthmus_report::{Code, LinkReport, LinkState, PeerReport, ReasonCode, SiteReport, Validity};
 use isthmus_rule::resource::peer::PeerStatus;
 use isthmus_rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
 use isthmus_rule::resource::shared::Bytes;
 use isthmus_rule::resource::site::SiteStatus;
-use isthmus_rule::watch_kube::{Object, site_ref};
-use isthmus_rule::{Problem, Rule, RuleSet, SiteDoc};
+use isthmus_rule::watch_kube::Object;
+use isthmus_rule::{Problem, Resources, Rule, SiteDoc};
 use isthmus_support::words::utc;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
@@ -26,7 +23,7 @@ use serde_json::Value as Json;
 pub struct View<'a> {
     /// Name of the Site resource this process serves.
     pub site: &'a str,
-    pub rules: &'a RuleSet,
+    pub rules: &'a Resources,
     pub problems: &'a [Problem],
     pub report: &'a SiteReport,
     /// The name of the leader process, which writes the status.
@@ -121,9 +118,9 @@ impl View<'_> {
     /// The conditions Accepted and ResolvedRefs.
     pub(super) fn documents(&self, object: &Object) -> Vec<ConditionDraft> {
         let problems = self.problems_of(object);
-        let is_ref = |p: &&&Problem| ProblemCause::of(p).is_some_and(ProblemCause::is_of_reference);
+        let is_ref = |p: &&&Problem| p.cause.is_of_reference();
         let of = |kind, good: &str, problem: Option<&&Problem>| match problem {
-            Some(p) => verdict(kind, "False", p.reason, format!("{}: {}", p.place, p.message)),
+            Some(p) => verdict(kind, "False", p.cause.word(), format!("{}: {}", p.place, p.message)),
             None => verdict(kind, "True", good, ""),
         };
         vec![
@@ -132,24 +129,8 @@ impl View<'_> {
         ]
     }
 
-    /// The status of the Site this process serves. The causes of errors are estimated from the report's messages.
-    pub fn site(&self, object: &Object) -> SiteStatus {
-        let state = SiteSnapshot::of(self.report).with_causes(self.site, Causes::of_messages(self.report));
-        self.site_status(object, &state)
-    }
-
-    /// The status of a Peer. The causes of errors are estimated from the report's messages.
-    pub fn peer(&self, object: &Object) -> PeerStatus {
-        self.peer_status(object, &Causes::of_messages(self.report))
-    }
-
-    /// The status of a rule. The causes of errors are estimated from the report's messages.
-    pub fn rule(&self, object: &Object) -> ReplicationRuleStatus {
-        self.rule_status(object, &Causes::of_messages(self.report))
-    }
-
     /// The status of the Site this process serves.
-    pub(crate) fn site_status(&self, object: &Object, state: &SiteSnapshot) -> SiteStatus {
+    pub fn site(&self, object: &Object) -> SiteStatus {
         let mut all = self.documents(object);
         let doc = self.rules.sites.get(&object.name);
         if let Some(why) = doc.and_then(|site| self.certificate_of_other_site(site))
@@ -167,17 +148,17 @@ impl View<'_> {
         }
         all.push(match &self.report.store_error {
             None => verdict("StoreReachable", "True", "Reachable", ""),
-            Some(why) => verdict("StoreReachable", "False", reason::of_store(state.causes.store_tls_failed), why),
+            Some(why) => verdict("StoreReachable", "False", reason::of_store(self.report.has_store_tls_failed), why),
         });
-        all.push(match &state.causes.journal {
+        all.push(match &self.report.journal_failure {
             None => verdict("JournalReady", "True", "Ready", ""),
             Some(failure) => verdict("JournalReady", "False", failure.cause.word(), &failure.message),
         });
         let suspended = doc.is_some_and(|s| s.suspend);
         all.push(ready(&all, suspended, "Ready"));
         all.push(self.certificates());
-        let (redundant, tolerated_drive_failures) = redundancy(site_safety(self.report));
-        let findings = state.findings();
+        let (redundant, tolerated_drive_failures) = redundancy(self.report.safety());
+        let findings = self.report.findings();
         all.extend([redundant, drives_online(self.report, &findings), healthy(&findings)]);
         all.extend(buckets_scanned(self.report));
         let features: &[&str] = match self.report.external_store {
@@ -231,11 +212,12 @@ impl View<'_> {
         verdict(kind, "False", reason, late.iter().map(message).collect::<Vec<_>>().join("; "))
     }
 
-    pub(crate) fn peer_status(&self, object: &Object, causes: &Causes) -> PeerStatus {
+    /// The status of a Peer.
+    pub fn peer(&self, object: &Object) -> PeerStatus {
         let mut all = self.documents(object);
         let shown = self.report.peers.iter().find(|p| p.peer == object.name);
         let suspended = object.spec["suspend"] == true;
-        let cause = causes.peers.get(&object.name).copied().unwrap_or_default();
+        let cause = shown.map(|peer| peer.cause).unwrap_or_default();
         if let Some(why) = shown.filter(|p| !p.is_up).and_then(|p| p.last_error.as_ref())
             && let Some(word) = reason::of_files(cause)
             && all[1].is_true()
@@ -268,13 +250,15 @@ impl View<'_> {
     /// Whether this process is responsible for a rule's status. It is if it serves the rule's Site, or if that Site
     /// does not exist.
     pub fn is_ours(&self, rule: &Object) -> bool {
-        let site = site_ref(rule);
+        let site = rule.site_ref();
         site == self.site || !self.rules.sites.contains_key(site)
     }
 
-    pub(crate) fn rule_status(&self, object: &Object, causes: &Causes) -> ReplicationRuleStatus {
+    /// The status of a rule. The reconciler groups the links of all rules first, and calls `status_with_links`.
+    pub fn rule(&self, object: &Object) -> ReplicationRuleStatus {
         let links = self.report.links.iter().filter(|l| l.rule == object.name).collect();
-        self.status_with_links(object, links, &[], causes)
+        let replicas = Vec::from_iter(self.report.consistency.iter().filter(|replica| replica.rule == object.name));
+        self.status_with_links(object, links, &replicas)
     }
 
     /// The status of a rule with these links. `reconciler/rule/unsettled.rs` must hash everything that it depends on.
@@ -283,34 +267,32 @@ impl View<'_> {
         object: &Object,
         mut links: Vec<&LinkReport>,
         replicas: &[&Consistency],
-        causes: &Causes,
     ) -> ReplicationRuleStatus {
         let rule = self.rules.rules.get(&object.name);
         links.sort_by(|a, b| a.peer.cmp(&b.peer));
         let mut all = self.documents(object);
-        if let Some((link, word)) = links.iter().find_map(|l| Some((l, l.blocked_reason.as_ref()?)))
+        if let Some((link, reason)) = links.iter().find_map(|l| Some((l, l.blocked_reason.as_ref()?)))
             && all[0].is_true()
         {
             let why = link.last_error.clone().unwrap_or_default();
             // A missing bucket here is a fault of the rule, one at the peer a fault of what the rule refers to.
-            let is_at_peer = causes.missing_peer_buckets.contains(&(link.rule.clone(), link.peer.clone()));
-            if ConditionCause::parse(word) == Some(ConditionCause::BucketNotFound) && is_at_peer {
-                all[1] = verdict("ResolvedRefs", "False", word, why);
+            if *reason == ReasonCode::BucketNotFound && link.is_bucket_missing_at_peer {
+                all[1] = verdict("ResolvedRefs", "False", reason.word(), why);
             } else {
-                all[0] = verdict("Accepted", "False", word, why);
+                all[0] = verdict("Accepted", "False", reason.word(), why);
             }
         }
-        let refused = links.iter().find_map(|l| Some((&l.peer, ConditionCause::RefusedByPeer.find(&l.conditions)?)));
+        let refused = links.iter().find_map(|l| Some((&l.peer, ReasonCode::RefusedByPeer.find(&l.conditions)?)));
         if let Some((peer, c)) = refused
             && all[1].is_true()
         {
-            all[1] = verdict("ResolvedRefs", "False", &c.reason, format!("{peer}: {}", c.message));
+            all[1] = verdict("ResolvedRefs", "False", c.reason.word(), format!("{peer}: {}", c.message));
         }
         let suspended =
             rule.is_some_and(|r| r.suspend) || !links.is_empty() && links.iter().all(|l| Code::Suspended.affects(l));
         all.push(existing_objects_condition(rule, &links));
         all.push(lag_condition(rule, &links));
-        all.push(stalled(&links, self.report, causes));
+        all.push(stalled(&links, self.report));
         for (kind, state) in
             self.report.guarantees.iter().filter(|it| it.rule == object.name).flat_map(|it| it.options())
         {
@@ -327,7 +309,7 @@ impl View<'_> {
         all.extend(consistency::summary(replicas.iter().copied()).map(consistent));
         all.extend(consistency::worst_window(replicas.iter().copied()).map(peer_recoverable));
         let measured = links.iter().filter(|l| l.backlog_versions.is_some());
-        let progresses = |link: &LinkReport| stalled(&[link], self.report, causes).is_false();
+        let progresses = |link: &LinkReport| stalled(&[link], self.report).is_false();
         let in_order = links.iter().filter(|l| is_in_order(l) && progresses(l)).count();
         let sum = |of: fn(&LinkReport) -> Option<u64>| -> Option<i64> {
             let each: Option<Vec<u64>> = links.iter().map(|l| of(l)).collect();
@@ -343,16 +325,16 @@ impl View<'_> {
             parked_versions: sum(parked),
             brake_released: rule.and_then(|r| i64::try_from(r.brake_release).ok()),
             measured_time: Some(time(measured.map(|l| l.measured_at).fold(self.now, u64::min))),
-            destinations: links.iter().map(|l| self.destination(l, object, causes)).collect(),
+            destinations: links.iter().map(|l| self.destination(l, object)).collect(),
         }
     }
 
-    fn destination(&self, link: &LinkReport, object: &Object, causes: &Causes) -> DestinationStatus {
+    fn destination(&self, link: &LinkReport, object: &Object) -> DestinationStatus {
         let status = object.status.json();
         let before = status["destinations"].as_array().into_iter().flatten();
         let before = before.filter(|d| d["peer"] == link.peer.as_str()).map(|d| d["conditions"].clone()).next();
         let one = [link];
-        let mut all = vec![stalled(&one, self.report, causes)];
+        let mut all = vec![stalled(&one, self.report)];
         all.push(replicating(&all, link.suspended.is_some(), &one));
         DestinationStatus {
             peer: link.peer.clone(),
@@ -372,7 +354,7 @@ impl View<'_> {
 
 /// Number of parked versions. For a link that another process pushes it is known once the journal was read.
 fn parked(link: &LinkReport) -> Option<u64> {
-    (!is_standby(link) || link.backlog_versions.is_some()).then_some(link.parked_versions)
+    (!link.is_standby() || link.backlog_versions.is_some()).then_some(link.parked_versions)
 }
 
 /// Bytes with a unit, rounded up, so that a small change of a large backlog does not change the status.
@@ -412,9 +394,9 @@ fn existing_objects_condition(rule: Option<&Rule>, links: &[&LinkReport]) -> Con
         Some(_) if links.iter().any(|l| l.is_of_remade_bucket()) => {
             let uncopied: Vec<_> = links.iter().filter(|l| l.is_of_remade_bucket()).collect();
             let peers: Vec<&str> = uncopied.iter().map(|l| l.peer.as_str()).collect();
-            let why = uncopied.iter().find_map(|l| ConditionCause::BucketRecreated.find(&l.conditions));
+            let why = uncopied.iter().find_map(|l| ReasonCode::BucketRecreated.find(&l.conditions));
             let why = why.map(|c| c.message.clone()).unwrap_or_default();
-            verdict(kind, "False", ConditionCause::BucketRecreated.word(), format!("to {}: {why}", peers.join(", ")))
+            verdict(kind, "False", ReasonCode::BucketRecreated.word(), format!("to {}: {why}", peers.join(", ")))
         }
         Some(_) if links.iter().any(|l| l.existing_versions.is_none()) || links.is_empty() => {
             verdict(kind, "Unknown", "Counting", "existing versions have not been counted yet")
@@ -451,7 +433,7 @@ pub(super) fn replicating(all: &[ConditionDraft], suspended: bool, links: &[&Lin
         return ready;
     }
     if let Some((link, condition)) = links.iter().find_map(|l| Some((l, l.conditions.first()?))) {
-        return verdict("Ready", "False", &condition.reason, format!("to {}: {}", link.peer, condition.message));
+        return verdict("Ready", "False", condition.reason.word(), format!("to {}: {}", link.peer, condition.message));
     }
     if let Some(link) = links.iter().find(|l| Code::VersionsParked.affects(l)) {
         let message =

@@ -167,7 +167,7 @@ fn a_comparison_waits_for_a_brake_that_holds_deletes() {
     let mut link = up(settings());
     let held = BrakeState { engaged_at: Some(1), released_through: 0, release: 0 };
     let recorded = Checkpoint { cursor: Some(cursor(20)), brake: Some(held), ..Checkpoint::default() };
-    let terms = BrakeTerms { percent: 10, window_millis: 60_000, versions_min: 10 };
+    let terms = BrakeThresholds { percent: 10, window_millis: 60_000, versions_min: 10 };
     let mut braked =
         Machine::new(Settings { brake: Some(terms), ..settings() }, Some(recorded), Vec::new(), Options::seeded(1));
     braked.step(1, Event::PeerUp(Mode::Serial));
@@ -256,7 +256,7 @@ fn the_committed_floor_follows_a_backfill_only_as_far_as_live_replication() {
         settle(link, out)
     };
     let floor =
-        |saved: Option<Checkpoint>| Some(Position::resume(&positions_to_commit(&saved?)?.1, logs()).unwrap().place(0));
+        |saved: Option<Checkpoint>| Some(Position::resume(&saved?.positions_to_commit()?.1, logs()).unwrap().place(0));
 
     let mut link = up(Settings { prefix: "key-1".into(), ..settings() });
     let live = Event::Changed { changes: vec![change(11, "here")], cursor: at(20), cuts: Vec::new() };

@@ -1,10 +1,10 @@
 //! [`Host`]: one node as a place where the site's replicator can run.
-use super::hooks::NodeHooks;
 use super::message::Port;
 use crate::Failed;
 use crate::listener::{Client, Listener, Listeners};
+use crate::node_hooks::NodeHooks;
+use crate::remote_store::RemoteStore;
 use crate::replication::Replication;
-use crate::replicator::RemoteStore;
 use isthmus_admin::site_files::active::ActiveFiles;
 use isthmus_admin::site_files::{Files, copies};
 use isthmus_config as config;
@@ -91,7 +91,7 @@ impl Host {
         let dir = self.local.rules_dir.clone();
         let read = tokio::task::spawn_blocking(move || watch_directory::read(&dir, None).snapshot).await;
         // The journal may have the last valid version of a Site that is invalid now.
-        read.is_ok_and(|found| !found.rules.sites.is_empty() || (!found.accepted.is_empty() && !found.is_complete()))
+        read.is_ok_and(|found| !found.sites.is_empty() || (!found.accepted.is_empty() && !found.is_complete()))
     }
 
     pub async fn known_settings(&self) -> config::Replicator {

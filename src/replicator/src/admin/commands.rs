@@ -5,19 +5,17 @@ use crate::operations::migration::Migrations;
 use crate::outbound::run::feed::BATCH;
 use crate::outbound::run::question::LinkQuestion;
 use crate::outbound::send::far_end::FarEnd;
+use crate::state::names::{check_peer, existing};
 use crate::state::outages::Outages;
-pub use crate::state::refused::Refused;
-use crate::state::refused::{check_peer, existing};
 use crate::state::suspensions::Subject;
 use futures::future::join_all;
 use isthmus_journal::{Conflict, Journal};
 use isthmus_link::{ROWS_MAX, RetryRequest, Row, RowState, is_delete};
 use isthmus_report::LinkReport;
 use isthmus_report::answer::{ConflictReport, DeleteReport, RowReport, VersionMark};
-use isthmus_report::link::is_standby;
 use isthmus_routes::error::AdminError;
 use isthmus_rule::plan::LinkName;
-use isthmus_rule::{Destination, Rule, RuleSet};
+use isthmus_rule::{Destination, Resources, Rule};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -70,11 +68,11 @@ impl NamedLink {
 }
 
 /// Executes the commands that control or inspect links.
-pub(crate) struct Commands {
-    pub journal: Arc<dyn Journal>,
-    pub migrations: Arc<Migrations>,
-    pub status: LinkStatus,
-    pub outages: Arc<Outages>,
+pub struct Commands {
+    pub(crate) journal: Arc<dyn Journal>,
+    pub(crate) migrations: Arc<Migrations>,
+    pub(crate) status: LinkStatus,
+    pub(crate) outages: Arc<Outages>,
 }
 
 impl Commands {
@@ -159,7 +157,7 @@ impl Commands {
     pub async fn rows(&self, limit: usize) -> Vec<RowReport> {
         let mut all = Vec::new();
         let Ok(mut named) = self.named(None, None) else { return all };
-        let without_rows = self.links_where(|link| is_drained(link) || is_standby(link));
+        let without_rows = self.links_where(|link| is_drained(link) || link.is_standby());
         named.retain(|link| !without_rows.contains(&link.key()));
         for link in named {
             let rows = self.status.links.ask(&link.name, |tell| LinkQuestion::Rows(limit.min(ROWS_MAX), tell)).await;
@@ -288,8 +286,8 @@ impl Commands {
         Ok((subject, named))
     }
 
-    fn documents(&self) -> RuleSet {
-        let mut set = self.status.rules.borrow().rules.clone();
+    fn documents(&self) -> Resources {
+        let mut set = self.status.rules.borrow().clone();
         self.migrations.lay_over(&mut set);
         set
     }

@@ -8,7 +8,7 @@ use anyhow::{Context, anyhow, bail};
 use isthmus_backend::Error;
 use isthmus_link::planted::{self, Planted};
 use isthmus_link::project::Projection;
-use isthmus_link::reconcile::{Core, Item, KeyRange, RangeQuestion, is_deleted, is_deleted_in};
+use isthmus_link::reconcile::{Core, Item, KeyRange, RangeQuestion};
 use isthmus_link::{Reason, RowState, VersionStatus, why_not};
 use isthmus_peer::client::Connection;
 use isthmus_peer::frame::reconcile::{Answer, Question};
@@ -30,9 +30,9 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(4);
 type PeerItems = Vec<Item>;
 
 /// Explains the replication state of objects.
-pub(crate) struct Explainer {
-    pub site_id: String,
-    pub status: LinkStatus,
+pub struct Explainer {
+    pub(crate) site_id: String,
+    pub(crate) status: LinkStatus,
 }
 
 impl Explainer {
@@ -54,7 +54,7 @@ impl Explainer {
             return Err(AdminError::NotFound(format!("no version of {bucket}/{key} exists at this site")));
         }
         let mut places: Vec<Vec<Place>> = versions.iter().map(|_| Vec::new()).collect();
-        let set = self.status.rules.borrow().rules.clone();
+        let set = self.status.rules.borrow().clone();
         let links = plan::links(&set, &self.status.site)
             .into_iter()
             .filter(|(_, view)| view.rule.bucket == bucket && !view.rule.is_import());
@@ -92,7 +92,7 @@ impl Explainer {
         versions.extend(all.filter(|version| version.places.iter().any(is_open)).take(VERSIONS_MAX));
         let problems = self.status.rules.borrow().problems.clone().into_iter();
         let of_rules = problems.filter(|p| p.document.starts_with("ReplicationRule/"));
-        let not_in_force = of_rules.map(|p| format!("{}: {}: {}", p.document, p.reason, p.message)).collect();
+        let not_in_force = of_rules.map(|p| format!("{}: {}: {}", p.document, p.cause.word(), p.message)).collect();
         let (site, bucket, key) = (self.site_id.clone(), bucket.into(), key.into());
         Ok(Explained { site, bucket, key, versions, not_in_force })
     }
@@ -114,7 +114,7 @@ impl Explainer {
                 && version.purged().is_some_and(|it| it.origin.as_str() == self.site_id && !it.removes_marker())
         });
         let mut versions = Vec::from_iter(deleted.iter().map(|version| version_places(version, Vec::new())));
-        let set = self.status.rules.borrow().rules.clone();
+        let set = self.status.rules.borrow().clone();
         for (name, view) in plan::links(&set, &self.status.site) {
             if deleted.is_empty() || view.rule.bucket != bucket || view.rule.is_import() {
                 continue;
@@ -203,7 +203,7 @@ fn state_of_deleted(
         Err(reason) => return Some((VersionState::Unknown, reason.to_string())),
     };
     match items.binary_search_by_key(&id, |item| item.version_id) {
-        Ok(index) if is_deleted(&items[index]) => None,
+        Ok(index) if items[index].is_deleted() => None,
         Ok(_) => Some((VersionState::NotInScope, "the peer keeps the version".into())),
         Err(_) if is_own => None,
         Err(_) => Some((VersionState::Unknown, "the peer has not deleted the version, if it has it".into())),
@@ -229,12 +229,12 @@ fn state(
     let is_too_old = ours.is_some() && !is_sent;
     let is_there = |theirs: &Item| match &ours {
         Some(ours) => ours.is_within(theirs),
-        None if version.purged().is_some() => is_deleted(theirs),
+        None if version.purged().is_some() => theirs.is_deleted(),
         None => theirs.hash.is_none() && matches!(theirs.core(), Core::State(_)),
     };
     let peer_item = match at_peer {
         Ok(items) => {
-            if ours.as_ref().is_some_and(|ours| is_deleted_in(ours, items))
+            if ours.as_ref().is_some_and(|ours| ours.is_deleted_in(items))
                 && !planted::has(Planted::DeletedAtPeerIsThere)
             {
                 let state = if is_sent { VersionState::DeletedAtPeer } else { VersionState::NotInScope };

@@ -5,11 +5,10 @@ use axum::extract::Query;
 use axum::{Json, Router};
 use isthmus_report::LinkReport;
 use isthmus_report::labels::{LinkLabels, OTHERS};
-use isthmus_report::link::{complete_all, is_standby};
+use isthmus_report::link::complete_all;
 use isthmus_report::resources::{LagHistory, worst_lags};
 use isthmus_routes::{self as api, Serve};
 use isthmus_telemetry::link_records::LagSample;
-use isthmus_telemetry::metrics::{link_lags, recorded_links};
 use serde::Deserialize;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -96,20 +95,20 @@ impl History {
     /// Samples the links that are new, and with `is_point_due` all of them.
     async fn sample(&self, replicator: &Replicator, is_point_due: bool) {
         let metrics = &replicator.shared.metrics;
-        if recorded_links(metrics) > REPORTED_LINKS_MAX {
+        if metrics.recorded_links() > REPORTED_LINKS_MAX {
             if is_point_due {
                 // Only the reports know how long ago an external bucket was scanned.
                 let is_scanned =
                     replicator.local_store().external().is_some() || !replicator.links.external_sources().is_empty();
                 self.add_samples(
-                    if is_scanned { samples(&replicator.status.reports()) } else { link_lags(metrics) },
+                    if is_scanned { samples(&replicator.status.reports()) } else { metrics.link_lags() },
                     true,
                 );
             }
             return;
         }
         let mut links = replicator.status.reports();
-        let standby: Vec<&LinkReport> = links.iter().filter(|link| is_standby(link)).collect();
+        let standby: Vec<&LinkReport> = links.iter().filter(|link| link.is_standby()).collect();
         let is_due = standby.iter().any(|link| is_point_due || self.is_new(link));
         if is_due && standby.len() <= OTHERS_MAX {
             let others = tokio::time::timeout(OTHERS_TIMEOUT, replicator.others()).await.unwrap_or_default();

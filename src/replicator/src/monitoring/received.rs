@@ -17,7 +17,6 @@ use crate::state::tasks::Tasks;
 use catch_up::{Gap, Offer, Source};
 use contact::{Answer, Contact, Heard};
 use figures::Figures;
-use isthmus_backend::external::Observer;
 use isthmus_backend::{ProvisionRequest, Store};
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::{CallError, SiteChannel};
@@ -103,7 +102,7 @@ impl Receipts {
     /// Returns until when this site has what the peer with this name or site ID wrote to the selected buckets, in Unix
     /// milliseconds.
     pub fn until(&self, peer: &str, selects: impl Fn(&str) -> bool) -> Option<u64> {
-        let site = self.sender.status.rules.borrow().rules.peers.get(peer).map(|doc| doc.site_id.clone());
+        let site = self.sender.status.rules.borrow().peers.get(peer).map(|doc| doc.site_id.clone());
         self.figures.get(site.as_deref().unwrap_or(peer))?.table.until(selects)
     }
 
@@ -290,7 +289,7 @@ impl Receipts {
             let is_current = stays || !(is_awaiting || catch_up::keeps_waiting(&sources, false));
             self.is_current.store(is_current, Ordering::Relaxed);
             // Outside a failover group, nothing says that a balancer sends clients here.
-            let serves = is_current && !self.is_sick() && Observer(store).is_active_member().await?;
+            let serves = is_current && !self.is_sick() && store.is_active_member().await?;
             return Ok(if serves { Offer::Serves } else { Offer::Refuses });
         }
         let Some(Serving { verdict: found, mut reads, writes, is_standby, owing, torn_buckets, .. }) =
@@ -403,7 +402,7 @@ impl Receipts {
     /// Starts and stops one task for each peer.
     fn follow_peers(self: &Arc<Self>) {
         let snapshot = self.sender.status.rules.borrow();
-        let peers = &snapshot.rules.peers;
+        let peers = &snapshot.peers;
         let mut contacts = self.contacts.lock();
         contacts.retain(|name, (contact, _)| peers.get(name).is_some_and(|doc| doc.site_id == contact.site));
         for (name, doc) in peers {

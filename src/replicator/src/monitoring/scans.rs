@@ -1,9 +1,8 @@
 //! Reports on the external buckets that this site reads: those of its own store, and the sources of its imports.
 use crate::outbound::links::Links;
-use isthmus_backend::external::{BucketState, ExternalStore, Freshness, Observer, Problem};
+use isthmus_backend::external::{BucketState, ExternalStore, Problem};
 use isthmus_backend::{Error, Store};
 use isthmus_drill::is_canary;
-use isthmus_report::scan::qualify_link;
 use isthmus_report::{ConditionReport, LinkReport, ScanReport};
 use std::cell::LazyCell;
 use std::collections::HashMap;
@@ -20,7 +19,7 @@ pub(crate) fn reports(store: &dyn Store, links: &Links) -> Vec<ScanReport> {
             let mut scan = report(source.clone(), store, state);
             if let Some(at) = scan.recreated_at.max(scan.rebuilt_at)
                 && let Some(peers) = readers.get(&(source.clone(), scan.bucket.clone()))
-                && peers.iter().all(|peer| Freshness(store).is_verified_since(&scan.bucket, peer, at))
+                && peers.iter().all(|peer| store.is_verified_since(&scan.bucket, peer, at))
             {
                 (scan.recreated_at, scan.rebuilt_at) = (None, None);
             }
@@ -65,13 +64,13 @@ pub(crate) fn qualify(store: &dyn Store, links: &Links, measured: Vec<LinkReport
         let external = name.0.map_or(store.external(), |peer| sources.get(peer).map(|source| &**source));
         link.conditions.extend(external.and_then(|external| unreadable_keys(external, name.1)));
         let scan = scans.get(&name).copied();
-        qualify_link(scan.unwrap_or(&ScanReport::default()), link)
+        scan.unwrap_or(&ScanReport::default()).qualify(link)
     };
     measured.into_iter().map(qualify).collect()
 }
 
 fn unreadable_keys(store: &ExternalStore, bucket: &str) -> Option<ConditionReport> {
-    let failed = Observer(store).failed_keys(bucket);
+    let failed = store.failed_keys(bucket);
     let Problem { reason, message } = failed.values().next()?;
     // The status is shown to users who may not list the bucket.
     let keys = isthmus_support::words::count(failed.len(), "key");

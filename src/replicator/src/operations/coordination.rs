@@ -17,10 +17,10 @@ use crate::outbound::send::push::link_name;
 use crate::state::destinations;
 use isthmus_backend::Store;
 use isthmus_peer::client::Connection;
-use isthmus_report::guarantee::{GuaranteeReport, OptionState, not_in_effect, without_peers};
+use isthmus_report::guarantee::{GuaranteeReport, OptionState, without_peers};
 use isthmus_rule::plan::{self, LinkName, LinkView};
 use isthmus_rule::requested::Requested;
-use isthmus_rule::{Rule, RuleSet};
+use isthmus_rule::{Resources, Rule};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -80,7 +80,7 @@ impl Coordination {
     }
 
     /// Takes the links with options from a new rule set, and the options that it does not provide.
-    pub fn apply(&self, set: &RuleSet, unmet: Vec<Requested>) {
+    pub fn apply(&self, set: &Resources, unmet: Vec<Requested>) {
         // An external store cannot refuse writes, so its rules are only reported as rejected.
         *self.unmet.lock() = if self.store.external().is_some() { Vec::new() } else { unmet };
         let links = set.rules.values().any(Rule::has_guarantees).then(|| plan::links(set, &self.site));
@@ -141,10 +141,10 @@ impl Coordination {
                 ..GuaranteeReport::default()
             });
             if unmet.is_conditional {
-                report.conditional_writes = Some(not_in_effect("conditional writes get 503"));
+                report.conditional_writes = Some(OptionState::not_in_effect("conditional writes get 503"));
             }
             if let Some(settings) = unmet.synchronous {
-                report.synchronous = Some(not_in_effect(without_peers(settings.continues)));
+                report.synchronous = Some(OptionState::not_in_effect(without_peers(settings.continues)));
             }
         }
         reports.into_values().collect()

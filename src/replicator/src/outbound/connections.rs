@@ -14,7 +14,7 @@ use isthmus_report::PeerReport;
 use isthmus_report::capability::Capability;
 use isthmus_report::cause::{Failure, PeerCause};
 use isthmus_rule::refs::Refs;
-use isthmus_rule::{PeerDoc, RuleSet, SiteDoc};
+use isthmus_rule::{PeerDoc, Resources, SiteDoc};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,8 +29,6 @@ use tokio_util::task::TaskTracker;
 #[derive(Clone)]
 pub(crate) struct PeerHandle {
     pub doc: PeerDoc,
-    /// The Peer's `maxConnections`.
-    limit: Option<usize>,
     state: Arc<ConnectionState>,
     /// The error that explains why the peer is not connected, if there is one.
     pub failure: watch::Receiver<Option<Failure<PeerCause>>>,
@@ -67,6 +65,7 @@ impl PeerHandle {
     pub fn report(&self, now_millis: u64) -> PeerReport {
         let connection = self.connection();
         let store_lacks = self.store_lacks().into_iter().map(Capability::word);
+        let failure = self.failure.borrow().clone();
         PeerReport {
             peer: self.doc.name.clone(),
             site: self.doc.site_id.clone(),
@@ -79,7 +78,8 @@ impl PeerHandle {
                 Some(_) => Some(now_millis),
                 None => self.ended.borrow().map(|at| now_millis.saturating_sub(at.elapsed().as_millis() as u64)),
             },
-            last_error: self.failure.borrow().clone().map(String::from),
+            cause: failure.as_ref().map(|failure| failure.cause).unwrap_or_default(),
+            last_error: failure.map(String::from),
             dialect: None,
             lacks: store_lacks.map(String::from).collect(),
         }
@@ -116,18 +116,10 @@ impl Connections {
         Connections { site, site_id, refs, listener, journal, tasks, peers, applied }
     }
 
-    /// Returns why each disconnected peer is down, by Peer name.
-    pub fn causes(&self) -> BTreeMap<String, PeerCause> {
-        let peers = self.peers.lock().clone().into_iter();
-        peers.filter_map(|(name, peer)| Some((name, peer.failure.borrow().as_ref()?.cause))).collect()
-    }
-
     /// Starts, replaces and stops peer connections to match the Peer resources in `set`. Calls must not overlap.
-    pub async fn apply(&self, set: &RuleSet, limits: &BTreeMap<String, usize>, dial: &Arc<dyn Dial>) {
+    pub async fn apply(&self, set: &Resources, dial: &Arc<dyn Dial>) {
         for (name, peer) in &set.peers {
-            let limit = limits.get(name).copied();
             let state = match self.get(name) {
-                Some(current) if current.limit != limit => current.state.clone(),
                 Some(current) if current.doc == *peer => continue,
                 // Grants do not concern the outgoing connection, and replacing it would interrupt every link.
                 Some(current) if current.doc.without_grants() == peer.without_grants() => {
@@ -142,7 +134,7 @@ impl Connections {
             if let Some(old) = self.get(name) {
                 old.stop();
             }
-            let started = Arc::new(self.start(set, peer, limit, state, dial.clone()));
+            let started = Arc::new(self.start(set, peer, state, dial.clone()));
             self.peers.lock().insert(name.clone(), started);
         }
         self.update_trusted_cas(set).await;
@@ -171,14 +163,7 @@ impl Connections {
         self.peers.lock().values().cloned().collect()
     }
 
-    fn start(
-        &self,
-        set: &RuleSet,
-        peer: &PeerDoc,
-        limit: Option<usize>,
-        state: Arc<ConnectionState>,
-        dial: Arc<dyn Dial>,
-    ) -> PeerHandle {
+    fn start(&self, set: &Resources, peer: &PeerDoc, state: Arc<ConnectionState>, dial: Arc<dyn Dial>) -> PeerHandle {
         let (failure, error_watch) = watch::channel(None);
         let (ended, end_watch) = watch::channel(None);
         let (lacks, last_lacks) = watch::channel(Vec::new());
@@ -187,7 +172,6 @@ impl Connections {
         self.tasks.spawn(stop.clone().run_until_cancelled_owned(learning));
         let handle = PeerHandle {
             doc: peer.clone(),
-            limit,
             state: state.clone(),
             failure: error_watch,
             ended: end_watch,
@@ -214,12 +198,12 @@ impl Connections {
         tasks.spawn(stop.clone().run_until_cancelled_owned(following));
         let connection =
             Line { peer: peer.name.clone(), target, dial, files, tasks, standing: state, trouble: failure, ended };
-        self.tasks.spawn(worker::inherit(line::maintain(connection, limit, stop)));
+        self.tasks.spawn(worker::inherit(line::maintain(connection, peer.connections_max, stop)));
         handle
     }
 
     /// Makes the peer listener trust exactly the CAs of the Peers in `set`.
-    async fn update_trusted_cas(&self, set: &RuleSet) {
+    async fn update_trusted_cas(&self, set: &Resources) {
         let bundles = set.peers.values().filter_map(|peer| self.refs.bundle(peer).ok()).collect();
         if let Err(e) = self.listener.trust(bundles).await {
             tracing::warn!(error = %e, "Cannot reload the CAs of peers; the peer listener keeps the previous ones and retries within a minute.");
@@ -227,7 +211,7 @@ impl Connections {
     }
 
     /// The certificate this site shows to one peer, and the CA that the peer's certificate must chain to.
-    fn identity_files_for(&self, set: &RuleSet, peer: &PeerDoc) -> anyhow::Result<IdentityFiles> {
+    fn identity_files_for(&self, set: &Resources, peer: &PeerDoc) -> anyhow::Result<IdentityFiles> {
         let site = set.sites.get(&self.site).context("the Site resource no longer exists")?;
         Ok(self.refs.towards(site, peer)?)
     }

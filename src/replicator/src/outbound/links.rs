@@ -24,14 +24,12 @@ use crate::sharing::members::clearance::Clearance;
 use crate::state::tasks::Tasks;
 use isthmus_backend::external::ExternalStore;
 use isthmus_backend::source::{self, Source};
-use isthmus_report::cause::{Causes, ConditionCause, Failure, JournalCause, PeerCause};
+use isthmus_report::cause::{Failure, JournalCause, PeerCause};
 use isthmus_report::labels::LinkLabels;
-use isthmus_report::link::{is_standby, starting_report};
-use isthmus_report::{ConditionReport, LinkReport, PeerReport, ProofReport};
+use isthmus_report::{ConditionReport, LinkReport, PeerReport, ProofReport, ReasonCode};
 use isthmus_rule::plan::{self, Change, LinkName, LinkView};
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::OptionsByRule;
-use isthmus_rule::{FarDoc, ForeignDoc, RuleSet};
+use isthmus_rule::{FarDoc, ForeignDoc, Resources};
 use isthmus_support::shutdown;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -88,30 +86,20 @@ impl LinkHandle {
         // Why nothing can be sent matters more than the last failure.
         let failure = if self.gate.is_some() { self.failure.borrow().clone() } else { None };
         let last_error = failure.map(String::from).or(report.last_error);
-        let report = LinkReport { proof, dialect, requests_sent, last_error, ..report };
+        let is_bucket_missing_at_peer = self.is_bucket_missing_at_peer();
+        let report = LinkReport { proof, dialect, requests_sent, last_error, is_bucket_missing_at_peer, ..report };
         match &self.watch.importer {
             Some(importer) => import::report(importer, report, &self.watch.conditions.borrow()),
             None => report.under(&self.watch.conditions.borrow()),
         }
     }
 
-    /// Adds the causes of this link's errors. For a peer or the journal, the first link that has an error decides.
-    fn add_causes(&self, name: &LinkName, causes: &mut Causes) {
-        if let Some(failure) = &*self.failure.borrow() {
-            causes.peers.entry(name.peer.clone()).or_insert(failure.cause);
-        }
-        if causes.journal.is_none() {
-            causes.journal.clone_from(&self.journal_failure.borrow());
-        }
+    /// Whether the peer says that it lacks the link's bucket.
+    fn is_bucket_missing_at_peer(&self) -> bool {
         // A missing local bucket blocks the link before any condition does, and a gate has its own reason code for a
         // missing target bucket.
-        let own = self.watch.report.borrow();
-        let is_missing =
-            |condition: &ConditionReport| ConditionCause::of(condition) == Some(ConditionCause::BucketNotFound);
-        if self.gate.is_none() && own.blocked_reason.is_none() && self.watch.conditions.borrow().iter().any(is_missing)
-        {
-            causes.missing_peer_buckets.insert((own.rule.clone(), own.peer.clone()));
-        }
+        let is_blocked_here = self.watch.report.borrow().blocked_reason.is_some();
+        self.gate.is_none() && !is_blocked_here && ReasonCode::BucketNotFound.is_among(&self.watch.conditions.borrow())
     }
 }
 
@@ -136,8 +124,6 @@ pub(crate) struct Links {
     /// The bandwidth and transfer limits that the links share.
     pub limits: SiteLimits,
     pub activity: Arc<Activity>,
-    /// Set before the rules that it belongs to are applied.
-    pub options: watch::Sender<OptionsByRule>,
     /// Set once the applied rules include every suspension. Until then, no link starts.
     pub may_start: watch::Sender<bool>,
     /// The external stores that imports read.
@@ -152,7 +138,7 @@ pub(crate) struct Links {
 #[derive(Default)]
 struct State {
     /// The rule set that was applied last, including suspensions and the rules of drills.
-    applied: Arc<RuleSet>,
+    applied: Arc<Resources>,
     links: BTreeMap<LinkName, LinkHandle>,
     /// Links that were stopped and may still be draining.
     ending: BTreeMap<LinkName, JoinHandle<()>>,
@@ -173,7 +159,7 @@ impl Links {
         comparer: Comparer,
         tasks: Tasks,
     ) -> Self {
-        let (limits, activity, options, state) = Default::default();
+        let (limits, activity, state) = Default::default();
         let sources = Sources::new(shared.clone(), refs.clone(), tasks.clone());
         Links {
             sources,
@@ -188,14 +174,13 @@ impl Links {
             limits,
             turns: Arc::default(),
             activity,
-            options,
             may_start: watch::Sender::new(false),
             state,
         }
     }
 
     /// Returns the rule set that was applied last.
-    pub fn applied(&self) -> Arc<RuleSet> {
+    pub fn applied(&self) -> Arc<Resources> {
         self.state.lock().applied.clone()
     }
 
@@ -272,7 +257,7 @@ impl Links {
 
     /// Whether any link waits because another process may own it.
     pub fn has_standby(&self) -> bool {
-        self.state.lock().links.values().any(|link| is_standby(&link.watch.report.borrow()))
+        self.state.lock().links.values().any(|link| link.watch.report.borrow().is_standby())
     }
 
     /// Returns the report of one link, or `None` if it has not been started.
@@ -298,9 +283,9 @@ impl Links {
         }
     }
 
-    /// Adds the causes of the errors in the reports of the links and external S3 targets.
-    pub fn add_causes(&self, causes: &mut Causes) {
-        self.state.lock().links.iter().for_each(|(name, link)| link.add_causes(name, causes));
+    /// Returns the journal error of the first link that has one.
+    pub fn journal_failure(&self) -> Option<Failure<JournalCause>> {
+        self.state.lock().links.values().find_map(|link| link.journal_failure.borrow().clone())
     }
 
     /// Returns the status of each external S3 target.
@@ -346,7 +331,7 @@ impl Links {
 
     /// Applies a new rule set by starting, updating and stopping links and rate limits. `connections` must already
     /// match `set`. The `successors` start or restart with the backlogs that they take over. Calls must not overlap.
-    pub async fn apply(&self, set: RuleSet, successors: &BTreeSet<LinkName>, connections: &Connections) {
+    pub async fn apply(&self, set: Resources, successors: &BTreeSet<LinkName>, connections: &Connections) {
         let set = Arc::new(set);
         let old = std::mem::replace(&mut self.state.lock().applied, set.clone());
         self.state.lock().ending.retain(|_, task| !task.is_finished());
@@ -388,13 +373,16 @@ impl Links {
         }
     }
 
-    /// Passes a changed rule to the link's background verification and health check.
+    /// Passes a changed rule to the link's background verification, health check and importer.
     fn update_side_tasks(&self, name: &LinkName, view: &LinkView) {
         let state = self.state.lock();
         let Some(link) = state.links.get(name) else { return };
         link.compared.send_replace(Arc::new(self.comparer.comparison(view, link.watch.clone(), true)));
         if let Some(gate) = &link.gate {
             gate.send_replace(view.clone());
+        }
+        if let Some(importer) = &link.watch.importer {
+            importer.kms_key.lock().clone_from(&view.rule.kms_key);
         }
     }
 
@@ -403,7 +391,7 @@ impl Links {
         // At an S3 endpoint the gate reports what does not fit, and keeps the link from sending. Otherwise the bucket
         // watcher reports it and the link's loop obeys.
         let (show_conditions, watched) = watch::channel(Vec::new());
-        let importer = self.sources.importer(&view, self.options.subscribe());
+        let importer = self.sources.importer(&view);
         let (far_end, failure, gate, conditions) = match &view.peer {
             FarDoc::Site(peer) => {
                 let Some(connection) = connections.get(&peer.name) else { return };
@@ -428,7 +416,7 @@ impl Links {
             refill: self.refill.clone(),
         };
         let (commands, inbox) = mpsc::channel(COMMANDS);
-        let (show, report) = watch::channel(starting_report(owner::labels(&view)));
+        let (show, report) = watch::channel(LinkReport::starting(owner::labels(&view)));
         let (tell_journal_failure, journal_failure) = watch::channel(None);
         let (tell_route, route) = watch::channel(None);
         let mut state = self.state.lock();
@@ -441,14 +429,14 @@ impl Links {
         let buckets = BucketWatcher { show: show_conditions, refill: self.refill.clone() };
         let checks = state.bucket_checks.entry(name.peer.clone()).or_default().clone();
         let schedule = Schedule::new(self.activity.clone(), checks, &view.rule.bucket, &view.destination.bucket);
-        self.tasks.spawn_until(side_tasks.clone(), buckets.run_on(comparison.clone(), schedule));
+        self.tasks.spawn_until(side_tasks.clone(), buckets.run(comparison.clone(), schedule));
         let (pace, metrics) = (self.shared.pace, self.shared.metrics.clone());
         let pace = if matches!(view.peer, FarDoc::S3(_)) { pace.paid_by_request() } else { pace };
         let prover = Proof { labels: owner::labels(&view), pace, metrics, show: show_proof };
         // The periodic comparison of an import is the scan of its source.
         if importer.is_none() {
             let journal = Some(self.shared.journal.clone());
-            self.tasks.spawn_until(side_tasks.clone(), prover.run_in_turns(comparison, self.turns.clone(), journal));
+            self.tasks.spawn_until(side_tasks.clone(), prover.run(comparison, self.turns.clone(), journal));
         }
         let bucket = if importer.is_some() { BucketWatch::polling() } else { self.activity.watch(&view.rule.bucket) };
         let owner = Owner {
@@ -485,7 +473,7 @@ impl Links {
         let SiteResources { store, journal, clock, .. } = self.shared.clone();
         let gate_task =
             Gate { store, journal, clock, refs: self.refs.clone(), view, far, trouble: report_error, unfit };
-        self.tasks.spawn_until(stop, gate_task.check_forever(self.options.subscribe()));
+        self.tasks.spawn_until(stop, gate_task.run());
         Gateway { far_end, failure, gate, conditions }
     }
 }
@@ -514,12 +502,14 @@ fn s3_target_report(doc: &ForeignDoc, links: &BTreeMap<LinkName, LinkHandle>) ->
     // A cloud is known by its address, also while it is down.
     let cloud = isthmus_backend::s3::cloud_name(&doc.endpoint, &doc.region)
         .filter(|_| doc.dialect == isthmus_rule::Dialect::Auto);
+    let failure = its_links.iter().find_map(|link| link.failure.borrow().clone());
     PeerReport {
         peer: doc.name.clone(),
         site: "-".into(),
         endpoint: doc.endpoint.clone(),
         is_up: its_links.iter().all(|link| link.watch.far_end.borrow().is_some()),
-        last_error: its_links.iter().find_map(|link| link.failure.borrow().clone()).map(String::from),
+        cause: failure.as_ref().map(|failure| failure.cause).unwrap_or_default(),
+        last_error: failure.map(String::from),
         dialect: its_links.iter().find_map(|link| link.report().dialect).or(cloud.map(String::from)),
         ..PeerReport::default()
     }

@@ -5,8 +5,8 @@
 //! (`link/handover.rs`), in whichever process that is. Adding a backlog twice only repeats work.
 use isthmus_journal::{Error, Journal, LinkId};
 use isthmus_link::handover::Unfinished;
-use isthmus_link::{Checkpoint, Scope, scopes_meet};
-use isthmus_rule::RuleSet;
+use isthmus_link::{Checkpoint, Scope};
+use isthmus_rule::Resources;
 use isthmus_rule::plan::{self, LinkName, LinkView};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -34,9 +34,7 @@ impl Handover {
 
     /// Whether this link has to send the backlog.
     pub fn is_for(&self, view: &LinkView) -> bool {
-        self.rule == view.rule.uid
-            && self.destination == view.far_end()
-            && scopes_meet(&self.backlog.scope, &scope(view))
+        self.rule == view.rule.uid && self.destination == view.far_end() && self.backlog.scope.meets(&scope(view))
     }
 }
 
@@ -57,19 +55,17 @@ pub(crate) async fn pending(journal: &dyn Journal) -> Result<BTreeMap<String, Ha
 /// Returns the journal's errors. The new rule set must not be applied then.
 pub(crate) async fn save(
     journal: &dyn Journal,
-    old: Option<&RuleSet>,
-    new: &RuleSet,
+    old: Option<&Resources>,
+    new: &Resources,
     site: &str,
 ) -> Result<BTreeSet<LinkName>, Error> {
-    let [before, mut successors] = plan::affected(old.unwrap_or(&RuleSet::default()), new, site);
+    let [before, mut successors] = plan::affected(old.unwrap_or(&Resources::default()), new, site);
     let ended = before.iter().filter(|(name, _)| !successors.contains_key(name));
     let removed: BTreeSet<(String, String)> = ended.map(|(name, view)| (name.rule.clone(), view.far_end())).collect();
     let before = by_destination(before.into_values(), LinkView::far_end);
     successors.retain(|name, view| {
         let had_keys = |other: &LinkView| {
-            other.rule.uid != name.rule
-                && other.rule.bucket == view.rule.bucket
-                && scopes_meet(&scope(other), &scope(view))
+            other.rule.uid != name.rule && other.rule.bucket == view.rule.bucket && scope(other).meets(&scope(view))
         };
         let gains_keys = || before.get(&view.far_end()).is_some_and(|others| others.iter().any(had_keys));
         !view.rule.is_import() && (old.is_none() || gains_keys())

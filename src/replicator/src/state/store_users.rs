@@ -5,12 +5,12 @@
 mod state;
 
 use isthmus_backend::{AccountRequest, Administration, Error};
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::{CREDENTIALS, Refs};
-use isthmus_rule::{FileRef, StoreUserDoc};
+use isthmus_rule::{FileRef, Resources, StoreUserDoc};
 pub use state::{UserState, UserStates};
 use std::sync::Arc;
 use std::time::Duration;
+use storage_core::text_file;
 use storage_core::worker::{self, Worker};
 use storage_services::account::{AccountList, ManagedAccounts, ManagedKey, ManagedPolicy, ManagedUser, Secret};
 use tokio::sync::watch;
@@ -26,7 +26,7 @@ const SOURCE: &str = storage_services::account::RESOURCE_SOURCE;
 
 /// Syncs the StoreUser resources to the store after every change, and publishes the result for each user.
 pub async fn sync(
-    mut rules: Snapshots,
+    mut rules: watch::Receiver<Resources>,
     refs: Refs,
     store: Arc<dyn Administration>,
     states: watch::Sender<UserStates>,
@@ -35,7 +35,7 @@ pub async fn sync(
     let worker = Worker::start("store-users");
     let mut applied = None;
     loop {
-        let users: Vec<StoreUserDoc> = rules.borrow_and_update().rules.users.values().cloned().collect();
+        let users: Vec<StoreUserDoc> = rules.borrow_and_update().users.values().cloned().collect();
         let pass = async {
             let wanted = read(&users, &refs);
             let listed = apply(&wanted, users.is_empty(), &*store, &mut applied).await;
@@ -115,7 +115,7 @@ fn read(users: &[StoreUserDoc], refs: &Refs) -> AccountRequest {
 fn keys(doc: &StoreUserDoc, refs: &Refs) -> Option<Vec<ManagedKey>> {
     let text = |secret: &str, key: &str| {
         let file = refs.file(&FileRef { is_secret: true, name: secret.into(), key: key.into() }).ok()?;
-        Some(std::fs::read_to_string(file).ok()?.trim_end().to_owned())
+        Some(text_file::read(file).ok()?.trim_end().to_owned())
     };
     let key = |(secret, ends_millis): &(String, Option<u64>)| {
         let [access_key, secret_key] = CREDENTIALS.map(|key| text(secret, key));
@@ -128,22 +128,25 @@ fn keys(doc: &StoreUserDoc, refs: &Refs) -> Option<Vec<ManagedKey>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compat::bring;
     use isthmus_backend::{AccountAnswer, Error};
-    use isthmus_rule::compat::snapshot::Snapshot;
     use parking_lot::Mutex;
+    use storage_services::account::sharing;
 
     /// Records the changes that it is asked for.
     #[derive(Default)]
     struct Asked(Mutex<Vec<AccountRequest>>);
 
     #[async_trait::async_trait]
-    impl isthmus_backend::compat::Administration for Asked {
+    impl Administration for Asked {
         async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
             if matches!(request, AccountRequest::Replace { .. }) {
                 self.0.lock().push(request);
             }
             Ok(AccountAnswer::default())
+        }
+
+        async fn share(&self, _: sharing::Request) -> Result<Option<sharing::Response>, Error> {
+            Ok(None)
         }
     }
 
@@ -152,9 +155,7 @@ mod tests {
         let wanted = read(&[], &Refs::new("refs".as_ref()));
         for (former_id, requests) in [(None, 0), (Some("of another store".into()), 1)] {
             let store = Asked::default();
-            apply(&wanted, false, &isthmus_backend::compat::Adopted(&store), &mut Some((wanted.clone(), former_id)))
-                .await
-                .unwrap();
+            apply(&wanted, false, &store, &mut Some((wanted.clone(), former_id))).await.unwrap();
             assert_eq!(store.0.lock().len(), requests);
         }
     }
@@ -175,13 +176,13 @@ mod tests {
             policy: Some(serde_json::json!({"a": "policy"})),
             disabled: false,
         };
-        let mut snapshot = Snapshot::default();
+        let mut snapshot = Resources::default();
         for doc in [user("airflow", "airflow-s3"), user("mlflow", "gone")] {
-            snapshot.rules.users.insert(doc.name.clone(), doc);
+            snapshot.users.insert(doc.name.clone(), doc);
         }
         let (tell, rules) = watch::channel(snapshot);
         let (store, stop) = (Arc::new(Asked::default()), CancellationToken::new());
-        let bringing = tokio::spawn(bring(rules, refs, store.clone(), stop.clone()));
+        let bringing = tokio::spawn(sync(rules, refs, store.clone(), watch::Sender::default(), stop.clone()));
         let asked = async |n: usize| loop {
             if let Some(request) = store.0.lock().get(n) {
                 return request.clone();
@@ -193,7 +194,7 @@ mod tests {
         let airflow = &accounts.users["airflow"];
         assert_eq!(airflow.policies, ["readonly", "StoreUser-airflow"]);
         assert_eq!(airflow.keys[0].secret_key, Secret("secret of airflow".into()));
-        tell.send_replace(Snapshot::default());
+        tell.send_replace(Resources::default());
         let AccountRequest::Replace { accounts, .. } = asked(1).await else { panic!("it replaces them") };
         assert!(accounts.users.is_empty(), "documents that are gone take their users with them");
         stop.cancel();

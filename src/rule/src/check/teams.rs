@@ -1,13 +1,15 @@
 //! Validates Buckets and BucketAccesses offline: each by itself, and against its class if the input has that.
 use super::{Checked, Source};
-use crate::Objection;
-use crate::accept::Doc;
-use crate::claims::{self, ClaimId, Spec};
+use crate::cause::ProblemCause;
+use crate::claims::Spec;
+use crate::doc::Doc;
 use crate::judge::{Finding, finding};
+use crate::resource::CLAIM_KINDS;
 use crate::resource::bucket::BucketSpec;
 use crate::resource::bucket_access::BucketAccessSpec;
 use crate::validate::Draft;
 use crate::watch_directory::teams;
+use crate::{ClaimId, Objection};
 use isthmus_report::Kind;
 use isthmus_support::document::Node;
 use std::collections::BTreeSet;
@@ -23,7 +25,7 @@ pub(super) struct Candidates {
 
 /// Whether a document is read as a claim.
 pub(super) fn is_claim(file: &str, kind: &str, source: &Source) -> bool {
-    if source.is_api_server() { claims::KINDS.contains(&kind) } else { teams::namespace_of(Path::new(file)).is_some() }
+    if source.is_api_server() { CLAIM_KINDS.contains(&kind) } else { teams::namespace_of(Path::new(file)).is_some() }
 }
 
 impl Candidates {
@@ -46,7 +48,7 @@ impl Candidates {
             }
             _ => {
                 let message = "expected Bucket or BucketAccess in a team's directory".into();
-                Err(finding(node, "kind", "UnknownKind", message))
+                Err(finding(node, "kind", ProblemCause::UnknownKind, message))
             }
         }
     }
@@ -54,7 +56,12 @@ impl Candidates {
     fn judge<S: Spec>(&mut self, node: &Node, id: &ClaimId) -> Result<S, Vec<Finding>> {
         let spec = teams::judge(node, &id.namespace)?;
         if !self.seen.insert((S::KIND.word(), id.clone())) {
-            return Err(finding(node, "metadata.name", "DuplicateName", "duplicate name; rename this resource".into()));
+            return Err(finding(
+                node,
+                "metadata.name",
+                ProblemCause::DuplicateName,
+                "duplicate name; rename this resource".into(),
+            ));
         }
         Ok(spec)
     }
@@ -71,18 +78,20 @@ impl Candidates {
                         if admitted.has_prefix { "" } else { ", which an administrator must assign to the team" };
                     checked.documents[at].says += &format!(", named {}{remark}", admitted.bucket);
                 }
-                Some(Err(Objection { field, reason, message })) => checked.report(at, field, reason, message),
+                Some(Err(Objection { field, cause, message })) => checked.report(at, field, cause, message),
                 None if source.is_api_server() => checked.documents[at].says += ", whose limits were not checked",
                 None => {
                     let message = format!("BucketClass {} does not exist or is invalid", spec.class_name);
-                    checked.report(at, "spec.className".into(), "ClassNotFound", message);
+                    checked.report(at, "spec.className".into(), ProblemCause::ClassNotFound, message);
                 }
             }
         }
     }
 }
 
-/// Whether the input is a team's manifest, which needs no Site.
-pub fn has_only_claims(checked: &Checked) -> bool {
-    !checked.documents.is_empty() && checked.documents.iter().all(|it| claims::KINDS.contains(&it.kind.as_str()))
+impl Checked {
+    /// Whether the input is a team's manifest, which needs no Site.
+    pub fn has_only_claims(&self) -> bool {
+        !self.documents.is_empty() && self.documents.iter().all(|it| CLAIM_KINDS.contains(&it.kind.as_str()))
+    }
 }

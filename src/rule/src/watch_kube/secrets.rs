@@ -5,8 +5,7 @@
 //! kept, because running links need them and the Secret may be about to be replaced.
 use super::cluster::Cluster;
 use super::watch_backoff;
-use super::written::PEER_CAS;
-use crate::RuleSet;
+use crate::Resources;
 use crate::refs::{self, Refs};
 use futures::stream::{BoxStream, SelectAll};
 use futures::{StreamExt, TryStreamExt};
@@ -25,6 +24,9 @@ use storage_drive::mounts::is_mounted;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// The ConfigMap that holds the CA of each joined peer. The manifests create it empty.
+pub const PEER_CAS: &str = "isthmus-peers";
 
 /// A Secret (true) or ConfigMap, by name.
 type RefId = (bool, String);
@@ -83,7 +85,7 @@ impl Secrets {
     }
 
     /// Watches exactly the Secrets and ConfigMaps that the resources in `set` refer to.
-    pub fn want(&mut self, cluster: &Cluster, set: &RuleSet) {
+    pub fn want(&mut self, cluster: &Cluster, set: &Resources) {
         let mut wanted = refs::named(set);
         wanted.retain(|id| !self.are_mounted || *id == (false, PEER_CAS.into()));
         // The kubelet updates what the pod mounts.

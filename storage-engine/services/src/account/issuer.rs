@@ -6,12 +6,14 @@
 //!
 //! Source: RFC 7519; OpenID Connect Core 1.0, section 3.1.3.7.
 use super::jwt::{KeySet, PublicKey, Token};
-use crate::config::{KeyPlace, WebIdentity, redact_url};
+use crate::config::{KeyPlace, WebIdentity};
 use anyhow::anyhow;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage_core::redact::redact_url;
+use storage_core::text_file;
 
 /// The shortest time between two fetches of one issuer's signing keys.
 const PAUSE_MILLIS: u64 = 30_000;
@@ -161,7 +163,7 @@ impl KnownKeys {
 async fn read_keys(place: &KeyPlace, read_url: Option<&ReadUrl>) -> anyhow::Result<Vec<PublicKey>> {
     let bytes = match (place, read_url) {
         (KeyPlace::File(file), _) => {
-            tokio::fs::read(file).await.map_err(|error| anyhow!("{}: {error}", file.display()))?
+            text_file::read_async(file).await.map_err(|error| anyhow!("{}: {error}", file.display()))?.into_bytes()
         }
         (KeyPlace::Url { .. }, Some(read)) => read(place.clone()).await.map_err(anyhow::Error::msg)?,
         (KeyPlace::Url { url, .. }, None) => {

@@ -6,10 +6,9 @@ use super::Planted;
 use super::rng::Rng;
 use anyhow::{Result, bail, ensure};
 use isthmus_backend::{Applied, Cursor};
-use isthmus_link::memory::MemoryStore;
 use isthmus_link::order::Mode;
 use isthmus_link::{
-    Action, BrakeTerms, Change, Checkpoint, Event, Failure, Machine, Options, Outcome, PushId, Reason, Record,
+    Action, BrakeThresholds, Change, Checkpoint, Event, Failure, Machine, Options, Outcome, PushId, Reason, Record,
     RetryRequest, Row, Settings, Why, fixture, planted,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +16,7 @@ use std::sync::Arc;
 use storage_model::version::{Origin, Version, VersionId, VersionKind};
 use storage_object::publication::queue::{Admission, Queue};
 use storage_object::publication::{Poll, Progress, Slot};
+use test_doubles::MemoryStore;
 
 const WRITES: usize = 60;
 const FAULTY_STEPS: u64 = 1_500;
@@ -159,7 +159,11 @@ impl World {
                 forward_all: true,
                 commit_order: true,
                 window_versions: rng.range(1, 16) as usize,
-                brake: rng.chance(300).then_some(BrakeTerms { percent: 5, window_millis: 600_000, versions_min: 4 }),
+                brake: rng.chance(300).then_some(BrakeThresholds {
+                    percent: 5,
+                    window_millis: 600_000,
+                    versions_min: 4,
+                }),
                 ..fixture::settings()
             };
             let link = Machine::new(settings.clone(), None, Vec::new(), Options::seeded(seed));

@@ -2,14 +2,14 @@
 use super::ground::Ground;
 use super::net::{Caller, Wire};
 use super::rng::Rng;
-use isthmus_backend::compat::Store;
+use isthmus_backend::Store;
 use isthmus_journal::memory::MemoryJournal;
 use isthmus_peer::server::{Counters, KnownPeer, Resolver, Server, Settings};
 use isthmus_replicator::Replicator;
-use isthmus_replicator::compat::stores::SiteResources;
 use isthmus_replicator::outbound::compare::proof::Pace;
-use isthmus_replicator::outbound::send::claim::{Claims, Terms};
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_replicator::outbound::resources::SiteResources;
+use isthmus_replicator::outbound::send::claim::{Claims, LeaseTiming};
+use isthmus_rule::Resources;
 use isthmus_rule::refs::Refs;
 use isthmus_telemetry::metrics::Metrics;
 use std::sync::Arc;
@@ -61,21 +61,21 @@ impl Launcher {
     pub async fn prepare(
         &self,
         store: Arc<dyn Store>,
-        rules: &watch::Sender<Snapshot>,
+        rules: &watch::Sender<Resources>,
     ) -> turmoil::Result<(Process, Server)> {
         let identity = Arc::new(Identity::load(self.files.clone()).await?);
         let journal = Arc::new(self.journal.clone());
         let holder = format!("{}-{}", self.name, self.starts.fetch_add(1, Ordering::Relaxed));
         let shared = SiteResources {
             store,
-            claims: Arc::new(Claims::new(journal.clone(), holder, Terms::default())),
+            claims: Arc::new(Claims::new(journal.clone(), holder, LeaseTiming::default())),
             journal,
             clock: self.clock.clone(),
             metrics: Arc::new(Metrics::of(self.name)),
             pace: Pace::default(),
         };
-        let own = rules.borrow().rules.sites[self.name].clone();
-        let replicator = Replicator::new(&own, shared, self.refs.clone(), identity.clone(), rules.subscribe());
+        let own = rules.borrow().sites[self.name].clone();
+        let replicator = Replicator::new(&own, shared, self.refs.clone(), identity.clone(), rules.subscribe(), None);
         let replicator = Arc::new(replicator.dialling(self.caller.clone()));
         let server = Server {
             reception: None,
@@ -107,10 +107,10 @@ impl Process {
 }
 
 /// Identifies a site's peers by the URIs in their certificates.
-fn resolver(rules: watch::Receiver<Snapshot>, refs: Refs) -> Resolver {
+fn resolver(rules: watch::Receiver<Resources>, refs: Refs) -> Resolver {
     Arc::new(move |uri| {
         let snapshot = rules.borrow();
-        let peer = snapshot.rules.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;
+        let peer = snapshot.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;
         let authority = refs.bundle(peer).ok()?;
         Some(KnownPeer { site: peer.site_id.clone(), peer: peer.name.clone(), authority })
     })

@@ -4,14 +4,14 @@ use super::locked;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use isthmus_backend::compat::Store;
+use isthmus_backend::fixture::MinimalStore;
 use isthmus_backend::{Activity, Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Stretch};
-use isthmus_link::memory::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_model::version::{Origin, Version, VersionId, VersionKind, merge};
+use test_doubles::MemoryStore;
 use tokio::sync::Notify;
 
 /// The only bucket of every site.
@@ -142,7 +142,7 @@ impl SiteStore {
 }
 
 #[async_trait]
-impl Store for SiteStore {
+impl MinimalStore for SiteStore {
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         drop(self.bucket_contents(name)?);
         Ok(BucketInfo { id: "0".repeat(32), name: name.into(), versioned: true, ..BucketInfo::default() })

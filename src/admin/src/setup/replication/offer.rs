@@ -9,7 +9,7 @@ use super::consent::AFTER_CREATION_MILLIS;
 use super::decide::{Decision, check_compatible, decide, to_copy, with_texts};
 use super::half::Half;
 use super::side::Side;
-use super::terms::Terms;
+use super::terms::ReplicationTerms;
 use crate::setup::error::Error;
 use crate::setup::message::{Answer, Proposal};
 use crate::setup::resources::documents::Mode;
@@ -32,7 +32,7 @@ impl Replication<'_> {
         let _turn = self.local.turn.lock().await;
         let half = self.half(peer, bucket)?;
         let Proposal { terms, settings: theirs } = proposal;
-        let wanted = Terms { receive: true, ..terms.mirrored() };
+        let wanted = ReplicationTerms { receive: true, ..terms.mirrored() };
         let (decision, here) = decide_request(&half, &wanted, &theirs, half.peer.offers).await?;
         match decision {
             Decision::NeedsConsent => return Ok(needs_consent(&half)),
@@ -48,7 +48,7 @@ impl Replication<'_> {
         }
         files.extend(half.change_grant(&here, &wanted, Mode::Apply).await?);
         // This only switches the mode of an existing rule. A new rule must wait for the SendBack.
-        files.extend(half.change_rules(&here, &Terms { send: false, ..wanted.clone() }, Mode::Apply).await?);
+        files.extend(half.change_rules(&here, &ReplicationTerms { send: false, ..wanted.clone() }, Mode::Apply).await?);
         let needs_send_back = wanted.send && !here.sends(wanted.version_deletes);
         if !needs_send_back {
             half.remove_consent()?;
@@ -65,14 +65,14 @@ impl Replication<'_> {
     ) -> Result<Answer, Error> {
         let _turn = self.local.turn.lock().await;
         let half = self.half(peer, bucket)?;
-        let wanted = Terms { send: true, ..proposal.terms.mirrored() };
+        let wanted = ReplicationTerms { send: true, ..proposal.terms.mirrored() };
         let (decision, here) = decide_request(&half, &wanted, &proposal.settings, false).await?;
         match decision {
             Decision::NeedsConsent | Decision::Create => return Ok(needs_consent(&half)),
             Decision::AlreadyAgreed => return Ok(Answer::Done { files: Vec::new() }),
             Decision::Consented => {}
         }
-        let sending = Terms { receive: false, ..wanted };
+        let sending = ReplicationTerms { receive: false, ..wanted };
         let nothing = BucketSettings::default();
         half.check(&here, &sending, &nothing).await?;
         let mut files = half.change_bucket(&here, &nothing, Mode::Apply).await?;
@@ -85,7 +85,7 @@ impl Replication<'_> {
 /// Decides about a request. A peer without consent learns nothing about an existing bucket, not even its owner.
 async fn decide_request(
     half: &Half<'_>,
-    wanted: &Terms,
+    wanted: &ReplicationTerms,
     theirs: &BucketSettings,
     may_create: bool,
 ) -> Result<(Decision, Side), Error> {

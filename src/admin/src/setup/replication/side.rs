@@ -1,12 +1,11 @@
 //! The state of one bucket's replication with one peer, at one site: the bucket, the grant, the rules and their links. Pure.
-use super::terms::Terms;
+use super::terms::ReplicationTerms;
 use isthmus_report::LinkReport;
 use isthmus_report::LinkState::{Blocked, Braked, Live, PeerDown, Suspended};
-use isthmus_report::cause::ConditionCause;
-use isthmus_report::link::is_standby;
 use isthmus_report::state::State;
 use isthmus_report::verdict::{Remedy, awaits_operator};
-use isthmus_rule::{Destination, PeerDoc, Rule, RuleSet};
+use isthmus_report::{ConditionReport, ReasonCode};
+use isthmus_rule::{Destination, PeerDoc, Resources, Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage_s3::provision::settings::BucketSettings;
@@ -22,7 +21,7 @@ pub struct Side {
     /// The rules that send the bucket to the peer.
     pub rules: Vec<RuleState>,
     /// The options of an `isthmus replicate` command that ran at this site and is waiting for the matching command at the peer.
-    pub consent: Option<Terms>,
+    pub consent: Option<ReplicationTerms>,
     /// Whether the Site or the Peer is suspended.
     pub is_suspended: bool,
     /// The time at which this state was read, in Unix milliseconds by that site's clock.
@@ -116,13 +115,13 @@ impl Side {
     }
 
     /// Whether this site is set up to send and receive the bucket as `terms` requires.
-    pub fn fulfils(&self, terms: &Terms) -> bool {
+    pub fn fulfils(&self, terms: &ReplicationTerms) -> bool {
         (!terms.send || self.sends(terms.version_deletes)) && (!terms.receive || self.receives(terms.version_deletes))
     }
 
     /// Describes the restrictions, such as a prefix filter, that limit replication to part of the bucket. Only the
     /// directions that `terms` requests are considered.
-    pub fn limits(&self, terms: &Terms) -> Vec<String> {
+    pub fn limits(&self, terms: &ReplicationTerms) -> Vec<String> {
         let of_rules = self.rules.iter().filter(|_| terms.send).flat_map(|rule| &rule.limits);
         let of_grant = self.grant.iter().filter(|_| terms.receive).flat_map(|grant| &grant.limits);
         of_rules.chain(of_grant).cloned().collect()
@@ -144,7 +143,7 @@ pub fn grant(peer: &PeerDoc, bucket: &str) -> Option<GrantState> {
 
 /// Returns the rules of `site` that replicate a bucket to a peer. A rule without a filter overrides all rules of lower priority.
 pub fn rules(
-    set: &RuleSet,
+    set: &Resources,
     (site, peer): (&str, &str),
     (bucket, has_object_lock): (&str, bool),
     links: &[LinkReport],
@@ -180,14 +179,12 @@ fn describe_applicable_limits(subject: &str, limits: impl IntoIterator<Item = (b
 
 fn link_state(link: &LinkReport) -> LinkState {
     // A link that leaves out the objects of a recreated bucket still sends, but it does not replicate the whole bucket.
-    let is_blocking = |cause| cause == ConditionCause::BucketRecreated;
+    let is_blocking = |condition: &&ConditionReport| condition.holds || condition.reason == ReasonCode::BucketRecreated;
     if link.parked_versions > 0 {
         LinkState::Parked
-    } else if let Some(condition) =
-        link.conditions.iter().find(|it| it.holds || ConditionCause::of(it).is_some_and(is_blocking))
-    {
+    } else if let Some(condition) = link.conditions.iter().find(is_blocking) {
         LinkState::Blocked(condition.message.clone())
-    } else if is_standby(link) {
+    } else if link.is_standby() {
         LinkState::Blocked("another replicator process owns the link; run `isthmus status` against that process".into())
     } else if let Some(why) = awaits_operator(link) {
         LinkState::Blocked(Remedy::ManualAction.mark(&why))
@@ -218,7 +215,7 @@ mod tests {
         std::fs::write(dir.path().join("all.yaml"), all.join("---\n")).unwrap();
         let snapshot = isthmus_rule::watch_directory::read(dir.path(), None).snapshot;
         assert_eq!(snapshot.problems, []);
-        let found = rules(&snapshot.rules, ("fra", "ams"), ("photos", true), &[]);
+        let found = rules(&snapshot, ("fra", "ams"), ("photos", true), &[]);
         found.into_iter().flat_map(|rule| rule.limits).collect()
     }
 

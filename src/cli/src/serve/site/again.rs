@@ -9,6 +9,7 @@ use isthmus_config as config;
 use isthmus_rule::site_replication::recovery_window;
 use isthmus_rule::{SiteDoc, watch_directory};
 use std::path::{Path, PathBuf};
+use storage_core::text_file;
 use storage_services::config::Settings;
 
 /// Compares the options with the site's configuration. An invalid configuration is reported later, at startup.
@@ -36,7 +37,7 @@ pub(super) fn check_replicator(
     }
 
     let documents = watch_directory::read(&settings.rules_dir, None);
-    let site = documents.snapshot.rules.own_site(settings.site_name.as_deref()).ok();
+    let site = documents.snapshot.own_site(settings.site_name.as_deref()).ok();
     if let (Some(name), Some(site)) = (&args.name, site)
         && *name != site.site_id
     {
@@ -52,7 +53,7 @@ pub(super) fn check_replicator(
 pub(super) fn ensure_window(dir: &Path, days: u32, typed: &Typed) -> anyhow::Result<bool> {
     let (rules, line) = (dir.join("rules"), restart_advice(typed, "--recovery-window"));
     let snapshot = watch_directory::read(&rules, None).snapshot;
-    let Some(site) = snapshot.rules.own_site(None).ok().filter(|site| site.external.is_none()) else {
+    let Some(site) = snapshot.own_site(None).ok().filter(|site| site.external.is_none()) else {
         bail!("--recovery-window needs a Site with the bundled store in {}. {line}", rules.display());
     };
     let file = rules.join("sitereplication-recovery.yaml");
@@ -74,7 +75,7 @@ pub(super) fn ensure_window(dir: &Path, days: u32, typed: &Typed) -> anyhow::Res
 pub(super) async fn adopt_rules(dir: &Path) -> anyhow::Result<()> {
     let folder = Folder { rules: dir.join("rules"), refs: dir.join("refs"), written: Default::default() };
     let snapshot = watch_directory::read(&folder.rules, None).snapshot;
-    let Ok(site) = snapshot.rules.own_site(None) else { return Ok(()) };
+    let Ok(site) = snapshot.own_site(None) else { return Ok(()) };
     let windows = recovery_window::windows(&snapshot, &site.name);
 
     let adoption = Adoption::read(&folder, &site.name, &|bucket| windows.recovery_days(bucket, None).is_some()).await?;
@@ -128,7 +129,7 @@ pub(super) fn check_store(args: &Args, store: &Settings, file: &Path, typed: &Ty
         );
     }
     let is_saved = |secret: &str| {
-        store.keys().any(|key| std::fs::read_to_string(&key.secret_key_file).is_ok_and(|saved| saved.trim() == secret))
+        store.keys().any(|key| text_file::read(&key.secret_key_file).is_ok_and(|saved| saved.trim() == secret))
     };
     if !args.replace_secret_key && std::env::var(SECRET_KEY_VARIABLE).is_ok_and(|secret| !is_saved(secret.trim())) {
         bail!(

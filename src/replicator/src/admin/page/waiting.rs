@@ -7,7 +7,6 @@ use crate::Replicator;
 use isthmus_journal::{CONFLICTS_MAX, Conflict};
 use isthmus_report::SiteReport;
 use isthmus_report::answer::{ConflictReport, RowReport};
-use isthmus_report::link::is_standby;
 use isthmus_support::words;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,13 +42,13 @@ impl Waiting {
     /// Fetches the parked versions from the links and the conflicts from the journal.
     pub(super) async fn look(replicator: &Replicator, report: &SiteReport) -> Self {
         let is_any = report.links.iter().any(|l| l.parked_versions > 0);
-        let parked = async { if is_any { replicator.parked(ROWS_MAX).await } else { Vec::new() } };
-        let conflicts = replicator.conflict_pairs(CONFLICTS_MAX);
+        let parked = async { if is_any { replicator.commands.parked(ROWS_MAX).await } else { Vec::new() } };
+        let conflicts = replicator.commands.conflict_pairs(CONFLICTS_MAX);
         let (parked, conflicts) = tokio::join!(timeout(ANSWER_MAX, parked), timeout(ANSWER_MAX, conflicts));
         let conflicts = conflicts.ok().and_then(Result::ok);
         let inspected = match count_recent(conflicts.as_deref().unwrap_or_default(), replicator.now_millis()) {
             0 => None,
-            recent => timeout(ANSWER_MAX, replicator.conflicts(recent.min(INSPECTED_MAX))).await.ok(),
+            recent => timeout(ANSWER_MAX, replicator.commands.conflicts(recent.min(INSPECTED_MAX))).await.ok(),
         };
         Waiting { parked: parked.ok(), conflicts, inspected: inspected.and_then(Result::ok).unwrap_or_default() }
     }
@@ -139,21 +138,16 @@ fn conflict_row(pair: &Conflict, reader: Reader) -> Vec<String> {
     // A key that is cut, or that no shell command can contain, must not be copied from here.
     let is_whole = object_name.chars().count() <= CHARS_MAX && !object_name.chars().any(words::terminal::needs_escape);
     let command = match reader == Reader::Trusted && is_whole {
-        true => format!("isthmus object locate {}", quoted(&object_name)),
+        true => format!("isthmus object locate {}", words::shell_word(&object_name)),
         false => "isthmus rule conflicts".into(),
     };
     let object = object(&pair.bucket, &pair.key, reader);
     vec![object, escaped(&pair.later), escaped(&pair.earlier), words::utc(pair.seen_millis), code(&command)]
 }
 
-/// Quotes text as one word of a shell command.
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
 /// Names the links whose parked versions only another process knows.
 fn elsewhere(report: &SiteReport) -> String {
-    let standby = || report.links.iter().filter(|l| is_standby(l));
+    let standby = || report.links.iter().filter(|l| l.is_standby());
     let owners: BTreeSet<&str> = standby().filter_map(|l| l.owner.as_deref()).collect();
     let owners: Vec<_> = owners.into_iter().take(ROWS_MAX / 10).map(|owner| cut(owner, CHARS_MAX)).collect();
     let who = if owners.is_empty() { String::new() } else { format!(" ({})", owners.join(", ")) };

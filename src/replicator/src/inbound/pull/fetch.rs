@@ -1,7 +1,7 @@
 //! Fetches from one bucket of a peer what this site lacks. It is cancel-safe, and skips what is already present.
 use super::site::{Site, Source};
 use crate::inbound::read::neighbour::while_answering;
-use crate::inbound::receive::{check_well_formed, deletes_data, too_early_ms};
+use crate::inbound::receive::validity::{check_well_formed, deletes_data, too_early_ms};
 use crate::outbound::compare::current::{self, Copies, Listing, PAUSES_MILLIS};
 use crate::outbound::compare::reconcile::Sides;
 use crate::outbound::compare::reconcile::lacking::{LackingVersions, VersionPlace};
@@ -15,10 +15,10 @@ use async_trait::async_trait;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use isthmus_backend::Applied;
 use isthmus_link::Filter;
-use isthmus_link::current::{KeyState, Party, Terms};
+use isthmus_link::current::{ComparedPair, KeyState, Party};
 use isthmus_link::hiding::History;
 use isthmus_link::part::own_part;
-use isthmus_link::project::{Projection, has_all_origins, of_all_origins, of_origin};
+use isthmus_link::project::Projection;
 use isthmus_link::reconcile::KeyRange;
 use isthmus_peer::channel::CallError;
 use isthmus_peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
@@ -131,7 +131,7 @@ impl Fetcher {
             connection: self.site.connection(&source.peer)?,
             bucket: source.bucket.clone(),
             peer_bucket: source.peer_bucket.clone(),
-            terms: Terms { filter, yields_to: Vec::new(), here, there, expiries_until: None },
+            terms: ComparedPair { filter, yields_to: Vec::new(), here, there, expiries_until: None },
             shares_expiry,
             pauses_millis: PAUSES_MILLIS,
             names_keys: false,
@@ -185,8 +185,8 @@ impl Fetcher {
 impl Fetch<'_> {
     async fn run(&self, is_only_received: bool) -> anyhow::Result<()> {
         if matches!(self.reach, Reach::Lost(_)) {
-            let own = of_origin(&self.source.prefix, &self.fetcher.site.id, &self.peer.site_id);
-            return self.versions(of_all_origins(own)).boxed().await;
+            let own = Projection::of_origin(&self.source.prefix, &self.fetcher.site.id, &self.peer.site_id);
+            return self.versions(own.of_all_origins()).boxed().await;
         }
         // The deletes come first, so that no deleted object is visible meanwhile.
         let mut sent = self.copy_delete_markers().boxed().await?;
@@ -201,10 +201,10 @@ impl Fetch<'_> {
     }
 
     async fn prefix(&self, prefix: &str) -> anyhow::Result<()> {
-        let own = of_origin(prefix, &self.fetcher.site.id, &self.peer.site_id);
+        let own = Projection::of_origin(prefix, &self.fetcher.site.id, &self.peer.site_id);
         let own_result = self.versions(own.clone()).boxed().await;
         if self.reach == Reach::All {
-            self.versions(of_all_origins(own)).boxed().await?;
+            self.versions(own.of_all_origins()).boxed().await?;
         }
         own_result
     }
@@ -272,7 +272,7 @@ impl Fetch<'_> {
     /// Fetches page after page. A version that cannot be fetched does not hold up the others.
     async fn versions(&self, projection: Projection) -> anyhow::Result<()> {
         let site = &self.fetcher.site;
-        let is_whole = has_all_origins(&projection);
+        let is_whole = projection.has_all_origins();
         let sides = Sides {
             store: site.comparer.store.clone(),
             bucket: self.source.bucket.clone(),

@@ -17,11 +17,16 @@ pub(super) fn postponed() -> Ack {
 impl SiteReceiver {
     /// Whether a SiteReplication at either site covers a link.
     pub(super) fn may_be_shared(&self, peer: &str, link: &str, bucket: &str) -> bool {
-        is_derived(link) || self.members().is_some_and(|members| members.expects(peer, link, bucket))
+        is_derived(link) || self.members.expects(peer, link, bucket)
     }
 
     /// Whether the peer has a grant for the bucket, or gets one within a moment.
     pub(super) async fn becomes_granted(&self, peer: &str, link: &str, bucket: &str) -> bool {
+        if !self.members.expects(peer, link, bucket) {
+            return false;
+        }
+
+        // A pattern does not admit the link of a shared bucket, which needs the grant that its SiteReplication derives.
         let mut rules = self.rules.clone();
         let is_granted = || {
             self.read(|set, index| {
@@ -29,7 +34,6 @@ impl SiteReceiver {
                 grant.is_some_and(|grant| !grant.is_pattern() || !is_derived(link))
             })
         };
-        let is_expected = self.members().is_some_and(|members| members.expects(peer, link, bucket));
         let granted = async {
             while !is_granted() {
                 if rules.changed().await.is_err() {
@@ -38,18 +42,19 @@ impl SiteReceiver {
             }
             true
         };
-        is_expected && timeout(WAIT_MAX, granted).await == Ok(true)
+        timeout(WAIT_MAX, granted).await == Ok(true)
     }
 
     /// Returns the name under which the store must take a link's versions, or `None` if written resources allow the link.
     pub(super) async fn admit(&self, peer: &str, link: &str, bucket: &str) -> Result<Option<String>, Ack> {
-        let members = &self.site.as_ref().ok_or_else(postponed)?.members;
         if !self.becomes_granted(peer, link, bucket).await {
             return Err(postponed());
         }
-        if !is_derived(link) && !members.has_granted(peer, bucket) {
+
+        let is_allowed_by_written_resources = !is_derived(link) && !self.members.has_granted(peer, bucket);
+        if is_allowed_by_written_resources {
             return Ok(None);
         }
-        members.admit(peer, link, bucket).await.map(Some).ok_or_else(postponed)
+        self.members.admit(peer, link, bucket).await.map(Some).ok_or_else(postponed)
     }
 }

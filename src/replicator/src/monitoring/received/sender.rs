@@ -7,12 +7,11 @@ use crate::monitoring::link_status::LinkStatus;
 use crate::outbound::refill::Refill;
 use crate::sharing::members::Members;
 use isthmus_backend::Cursor;
-use isthmus_backend::external::Observer;
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::Caller;
 use isthmus_peer::frame::store::{StoreMark, StoreNews};
 use isthmus_report::link::complete_all;
-use isthmus_report::site_replication::{MemberReport, MemberState, with_classes};
+use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_rule::site_replication::Member;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -130,7 +129,7 @@ impl Sender {
 
     async fn summarize(&self) -> BTreeMap<String, Progress> {
         let now = self.status.clock.now_millis();
-        let listed_at = self.status.store.external().map_or(Some(now), |store| Observer(store).buckets_listed_at());
+        let listed_at = self.status.store.external().map_or(Some(now), |store| store.buckets_listed_at());
         let listed = timeout(MEASURE_TIMEOUT, self.members.listed()).await.ok().flatten();
         let is_listed = listed.is_some() && !self.members.is_loading();
         let members = listed.unwrap_or_else(|| self.members.report()).members;
@@ -144,11 +143,9 @@ impl Sender {
         for (link, replica) in links.iter().zip(replicas) {
             let progress = all.entry(link.peer.clone()).or_insert_with(|| Progress::complete(now));
             // The rule may have changed since the link reported.
-            let rule =
-                snapshot.rules.rules.get(&link.rule).filter(|rule| link.rule_generation == Some(rule.generation));
+            let rule = snapshot.rules.get(&link.rule).filter(|rule| link.rule_generation == Some(rule.generation));
             let destination = rule.and_then(|rule| rule.destinations.iter().find(|to| to.peer == link.peer));
-            let reported =
-                self.status.store.external().map_or(Some(now), |store| Observer(store).reported_until(&link.bucket));
+            let reported = self.status.store.external().map_or(Some(now), |store| store.reported_until(&link.bucket));
             match rule.zip(destination) {
                 Some((rule, to)) => progress.add_link(link, rule, &to.bucket, reported, &replica),
                 None => progress.add_pending(&link.bucket),
@@ -178,5 +175,5 @@ fn sends_any_name(member: &Member) -> bool {
 
 fn may_send(member: &MemberReport) -> bool {
     let is_declined = matches!(member.state, MemberState::AwaitingConsent | MemberState::Unsupported);
-    with_classes(member.here).sends && member.there.is_none_or(|there| with_classes(there).receives) && !is_declined
+    member.here.with_classes().sends && member.there.is_none_or(|there| there.with_classes().receives) && !is_declined
 }

@@ -1,7 +1,6 @@
 //! Tells the store which of this process's links are up and which barriers they have passed, and fetches its status.
 use super::{Coordination, Known, OptionLink};
 use isthmus_report::LinkReport;
-use isthmus_report::link::{aged_to, for_generation};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
@@ -69,7 +68,7 @@ impl Coordination {
         let watch = self.links.watch(&link.name)?;
         let route = watch.route.borrow().clone().filter(|route| route.claim.is_held())?;
         let report = self.links.report(&link.name).filter(LinkReport::is_pushed_here)?;
-        let report = for_generation(aged_to(report, self.clock.now_millis()), link.view.rule.generation);
+        let report = report.aged_to(self.clock.now_millis()).for_generation(link.view.rule.generation);
         let is_connected = watch.far_end.borrow().is_some();
         let is_complete = !link.has_deciding_site() || self.refill.is_complete_for(&link.view.peer.site_id());
         if is_connected && is_complete {

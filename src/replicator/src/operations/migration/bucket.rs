@@ -8,12 +8,11 @@ use super::setup::Setup;
 use super::state::BucketId;
 use super::{Migrations, store_problem};
 use crate::outbound::import::Import;
-use isthmus_report::LinkReport;
-use isthmus_report::link::is_standby;
 use isthmus_report::migration::{BucketMigration, CutoverReport, Phase, Problem};
+use isthmus_report::{LinkReport, ReasonCode};
+use isthmus_rule::Resources;
 use isthmus_rule::migration::{Desired, DesiredPhase, MigrationDoc};
 use isthmus_rule::plan::LinkName;
-use isthmus_rule::snapshot::Snapshot;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
@@ -117,7 +116,7 @@ impl BucketTask {
         self.report.problem = refusal.or(problem);
         self.report.step = None;
         self.report.warnings.clone_from(&self.setup.warnings);
-        match self.link(doc).filter(is_standby) {
+        match self.link(doc).filter(LinkReport::is_standby) {
             Some(link) => {
                 self.saved = None;
                 let theirs = saved.filter(|_| link.owner.is_some());
@@ -138,10 +137,11 @@ impl BucketTask {
         if let Some(other) = record.as_ref().filter(|record| record.old.url != self.id.url) {
             self.stop_copying(doc).await;
             let message = format!("it belongs to the migration from {}; remove it from this one", other.old.url);
-            return Err(Problem::new("BucketInUse", message));
+            return Err(Problem::new(ReasonCode::BucketInUse, message));
         }
         let revision = record.as_ref().map_or(0, |record| record.revision);
-        let not_started = Problem::new("NotStarted", "run `isthmus migrate start`, or set the phase Copy first");
+        let not_started =
+            Problem::new(ReasonCode::NotStarted, "run `isthmus migrate start`, or set the phase Copy first");
         match (decide(desired.phase, record.as_ref().map(|record| record.phase), self.request.was_obeyed), record) {
             (Step::Start, _) => {
                 self.stop_copying(doc).await;
@@ -187,7 +187,7 @@ impl BucketTask {
                 }
             }
             // Only the owner of the link can make sure that nothing is imported afterwards.
-            (Step::Abandon, _) if self.link(doc).is_some_and(|link| is_standby(&link)) => {}
+            (Step::Abandon, _) if self.link(doc).is_some_and(|link| link.is_standby()) => {}
             (Step::Abandon, _) => {
                 self.stop_copying(doc).await;
                 self.change(MigrationRequest::Abandon { revision }).await?;
@@ -203,7 +203,7 @@ impl BucketTask {
     /// Changes the store's record. A conflict means that another replicator changed it first.
     async fn change(&self, request: MigrationRequest) -> Result<(), Problem> {
         let changed = self.migrations.request(&self.id.bucket, request).await;
-        changed.map(drop).map_err(|problem| Problem::new("Interrupted", problem.message))
+        changed.map(drop).map_err(|problem| Problem::new(ReasonCode::Interrupted, problem.message))
     }
 
     async fn finish(&mut self, doc: &MigrationDoc, phase: Phase) -> Result<(), Problem> {
@@ -220,7 +220,7 @@ impl BucketTask {
             return Err(problem);
         }
         let link = self.link(doc);
-        if link.as_ref().is_some_and(is_standby) {
+        if link.as_ref().is_some_and(LinkReport::is_standby) {
             return Ok(());
         }
         if record.phase != MigrationPhase::Forwarding && link.as_ref().is_some_and(LinkReport::is_pushed_here) {
@@ -238,9 +238,9 @@ impl BucketTask {
         }
         let import = self.migrations.links.import(&self.link_name(doc)).filter(|_| link.is_pushed_here());
         let Some(import) = import else {
-            return unless_early(link.last_error.map(|error| Problem::new("CopyFails", error)));
+            return unless_early(link.last_error.map(|error| Problem::new(ReasonCode::CopyFails, error)));
         };
-        let counts = import.progress().await.map_err(|error| Problem::new("CopyFails", error))?;
+        let counts = import.progress().await.map_err(|error| Problem::new(ReasonCode::CopyFails, error))?;
         let progress = self.meter.measure(self.migrations.shared.clock.now_millis(), &counts);
         self.report.progress = Some(progress);
         self.migrations.state().losses.check(&self.id.bucket)?;
@@ -270,7 +270,7 @@ impl BucketTask {
             // The receipts explain the forwarded deletes, so only then can a version count as vanished.
             if timeout(READ_BACK_MAX, read_back).await.ok().transpose()?.is_some() {
                 let reviewed = timeout(READ_BACK_MAX, Box::pin(import.review_vanished())).await;
-                reviewed.ok().transpose().map_err(|error| Problem::new("CopyFails", error))?;
+                reviewed.ok().transpose().map_err(|error| Problem::new(ReasonCode::CopyFails, error))?;
                 check_vanished(&self.id.bucket, import.vanished_keys(false))?;
             }
         }
@@ -323,14 +323,14 @@ impl BucketTask {
     fn check_request(&self, desired: Desired) -> Result<MigrationDoc, Problem> {
         let snapshot = self.migrations.rules.borrow();
         let doc = doc_of(&snapshot, &self.id).filter(|doc| doc.buckets[&self.id.bucket] == desired);
-        doc.cloned().ok_or_else(|| Problem::new("Interrupted", "the cutover was withdrawn"))
+        doc.cloned().ok_or_else(|| Problem::new(ReasonCode::Interrupted, "the cutover was withdrawn"))
     }
 
     /// Checks that nothing else replicates into the bucket, because the copy removes what the old store lacks.
     fn check_writers(&self) -> Result<(), Problem> {
         other_writer(&self.migrations.rules.borrow(), &self.id.bucket).map_or(Ok(()), |writer| {
             let remedy = "remove that until the cutover, or migrate to a new site if this one has a copy of the bucket";
-            Err(Problem::new("BucketInUse", format!("{writer} may write to the bucket; {remedy}")))
+            Err(Problem::new(ReasonCode::BucketInUse, format!("{writer} may write to the bucket; {remedy}")))
         })
     }
 
@@ -399,14 +399,13 @@ pub(super) fn link_name(doc: &MigrationDoc, bucket: &str) -> LinkName {
     LinkName { rule: doc.rule(bucket).uid, peer: doc.from.name.clone() }
 }
 
-fn doc_of<'a>(snapshot: &'a Snapshot, id: &BucketId) -> Option<&'a MigrationDoc> {
-    snapshot.rules.migrations.get(&id.migration).filter(|doc| id.is_in(doc))
+fn doc_of<'a>(snapshot: &'a Resources, id: &BucketId) -> Option<&'a MigrationDoc> {
+    snapshot.migrations.get(&id.migration).filter(|doc| id.is_in(doc))
 }
 
 /// Names a peer or a rule that may replicate into a bucket, if there is one.
-pub(super) fn other_writer(snapshot: &Snapshot, bucket: &str) -> Option<String> {
-    let set = &snapshot.rules;
-    let peers = set.peers.values().filter(|peer| peer.inbound.iter().any(|grant| grant.bucket == bucket));
-    let rules = set.rules.values().filter(|rule| rule.bucket == bucket && rule.is_import());
+pub(super) fn other_writer(snapshot: &Resources, bucket: &str) -> Option<String> {
+    let peers = snapshot.peers.values().filter(|peer| peer.inbound.iter().any(|grant| grant.bucket == bucket));
+    let rules = snapshot.rules.values().filter(|rule| rule.bucket == bucket && rule.is_import());
     peers.map(|it| format!("Peer {}", it.name)).chain(rules.map(|it| format!("rule {}", it.name))).next()
 }

@@ -1,9 +1,11 @@
 //! The source of claims without Kubernetes, and the files that stand for Secrets: `teams/NAMESPACE/NAME.env` in `refs_dir`.
 use super::credentials::{CA, Credentials};
 use isthmus_report::teams::{ClaimState, TeamAccess};
-use isthmus_rule::claims::{ClaimId, Claims, Invalid, KEY_VARIABLES, OwnKey};
+use isthmus_rule::ClaimId;
+use isthmus_rule::claims::{Claims, Invalid, KEY_VARIABLES, OwnKey};
+use isthmus_rule::paths::shown;
 use isthmus_rule::watch_directory::teams::{DIRECTORY, TeamFiles};
-use isthmus_rule::watch_directory::{POLL, read_text, shown};
+use isthmus_rule::watch_directory::{POLL, read_text};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -162,7 +164,7 @@ fn read_key(path: &Path) -> Result<OwnKey, Invalid> {
 
 /// Reads a line of an environment file, which may have `export`, quotes and a comment.
 fn value_of<'a>(line: &'a str, name: &str) -> Option<&'a str> {
-    let (left, right) = line.trim_start_matches('\u{feff}').split_once('=')?;
+    let (left, right) = line.split_once('=')?;
     let right = right.trim();
     let quoted = ['"', '\''].into_iter().find_map(|quote| right.strip_prefix(quote)?.split_once(quote));
     let value = quoted.map_or_else(|| right.split(" #").next().unwrap_or(right).trim_end(), |(value, _)| value);

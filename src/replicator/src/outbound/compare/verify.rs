@@ -21,12 +21,10 @@ use crate::outbound::walk;
 use backon::{BackoffBuilder, ExponentialBuilder};
 use futures::StreamExt;
 use isthmus_backend::Store;
-use isthmus_backend::external::Freshness;
 use isthmus_link::Settings;
 use isthmus_link::planted::{self, Planted};
 use isthmus_link::project::Projection;
-use isthmus_report::cause::ConditionCause;
-use isthmus_report::{LinkReport, LinkState, LinkVerify, VerifyReport};
+use isthmus_report::{LinkReport, LinkState, LinkVerify, ReasonCode, VerifyReport};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -135,10 +133,10 @@ impl Comparison {
     async fn note_verified(&self) -> Result<(), isthmus_backend::Error> {
         if let Some(importer) = &self.watch.importer {
             let source = importer.remote.open().await?;
-            return Freshness(&source).note_verified(&importer.source_bucket, &self.peer).await;
+            return source.note_verified(&importer.source_bucket, &self.peer).await;
         }
         let Some(store) = self.store.external() else { return Ok(()) };
-        Freshness(store).note_verified(&self.bucket, &self.peer).await
+        store.note_verified(&self.bucket, &self.peer).await
     }
 
     /// Tells the link that the peer holds everything in scope, old versions included, so that it need not send them.
@@ -160,7 +158,7 @@ impl Comparison {
     /// Returns the message of the link's condition for a peer that has lost data and is resyncing, if there is one.
     fn peer_loss(&self) -> Option<String> {
         let conditions = self.watch.conditions.borrow();
-        ConditionCause::PeerLostData.find(&conditions).map(|c| c.message.clone())
+        ReasonCode::PeerLostData.find(&conditions).map(|c| c.message.clone())
     }
 
     /// Waits until this process owns the link, which may be just starting, and fails after a timeout.

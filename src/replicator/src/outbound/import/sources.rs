@@ -8,14 +8,14 @@ use crate::outbound::send::import::{Importer, Memory, Remote};
 use crate::state::tasks::Tasks;
 use anyhow::anyhow;
 use isthmus_backend as store;
-use isthmus_backend::external::{ExternalStore, Observer, Purpose, Settings, copy, retain_catalogs};
+use isthmus_backend::external::{ExternalStore, Purpose, Settings, copy, retain_catalogs};
+use isthmus_backend::s3::Endpoint;
 use isthmus_backend::s3::rest::Rest;
-use isthmus_backend::s3::{Endpoint, UnfitCause};
 use isthmus_journal::Journal;
+use isthmus_report::ReasonCode;
 use isthmus_rule::plan::LinkView;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::OptionsByRule;
-use isthmus_rule::{FarDoc, ForeignDoc, RuleSet, pull};
+use isthmus_rule::{FarDoc, ForeignDoc, Resources, pull};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,17 +79,17 @@ impl Sources {
         peers.retain(|name, peer| {
             peer.remote.readers.replace(readers.get(name).cloned().unwrap_or_default());
             if let Some(store) = peer.remote.current() {
-                peer.remote.readers.with_scanned(|scanned| Observer(&store).watch_prefixes(scanned.into_iter()));
+                peer.remote.readers.with_scanned(|scanned| store.watch_prefixes(scanned.into_iter()));
             }
             readers.contains_key(name)
         });
     }
 
     /// Creates the two ends of a link that was passed to [`Sources::apply`]. Returns `None` if it is not an import.
-    pub fn importer(&self, view: &LinkView, options: watch::Receiver<OptionsByRule>) -> Option<Arc<Importer>> {
+    pub fn importer(&self, view: &LinkView) -> Option<Arc<Importer>> {
         let remote = self.peers.lock().get(&catalog_name(source_of(view)?))?.remote.clone();
         let SiteResources { store, clock, .. } = self.shared.clone();
-        Some(Arc::new(Importer::new(view, remote, store, clock, self.memory.clone(), options)))
+        Some(Arc::new(Importer::new(view, remote, store, clock, self.memory.clone())))
     }
 
     /// Returns the open stores, each with the name of its Peer.
@@ -135,7 +135,7 @@ impl Loader {
             let doc = docs.borrow().clone();
             let loaded = self.load(doc).await;
             if let Ok((store, _)) = &loaded {
-                remote.readers.with_scanned(|scanned| Observer(store).watch_prefixes(scanned.into_iter()));
+                remote.readers.with_scanned(|scanned| store.watch_prefixes(scanned.into_iter()));
             }
             let was_open = std::mem::replace(&mut is_open, loaded.is_ok());
             if !was_open || !matches!(loaded, Ok((_, false))) {
@@ -147,9 +147,8 @@ impl Loader {
 
     /// Returns the store, and whether its settings have changed.
     async fn load(&mut self, doc: ForeignDoc) -> anyhow::Result<(Arc<ExternalStore>, bool)> {
-        let endpoint = endpoint(&self.refs, &doc)
-            .await
-            .map_err(|why| anyhow!("{}: {why}", UnfitCause::CredentialsMissing.word()))?;
+        let endpoint =
+            endpoint(&self.refs, &doc).await.map_err(|why| anyhow!("{}: {why}", ReasonCode::CredentialsMissing))?;
         if let Some((store, last_doc, last_endpoint)) = &self.loaded
             && *last_doc == doc
             && *last_endpoint == endpoint
@@ -182,7 +181,7 @@ pub(crate) async fn settings(endpoint: &Endpoint, doc: &ForeignDoc, refs: &Refs)
     let rest = if pull::is_derived(&doc.name) {
         copy::client(endpoint, dialect(doc)).await?
     } else {
-        Rest::new(endpoint).await.map_err(|why| anyhow!("{}: {why}", UnfitCause::EndpointInvalid.word()))?
+        Rest::new(endpoint).await.map_err(|why| anyhow!("{}: {why}", ReasonCode::EndpointInvalid))?
     };
     Ok(Settings {
         rest,
@@ -193,7 +192,7 @@ pub(crate) async fn settings(endpoint: &Endpoint, doc: &ForeignDoc, refs: &Refs)
 }
 
 /// Deletes the catalogs of imports and migrations that were removed while no replicator was running. `rules` must be complete.
-pub(crate) async fn drop_unused_catalogs(journal: &dyn Journal, rules: &RuleSet) -> Result<(), store::Error> {
+pub(crate) async fn drop_unused_catalogs(journal: &dyn Journal, rules: &Resources) -> Result<(), store::Error> {
     let imported: BTreeSet<(String, String)> = (rules.rules.values().filter_map(|rule| rule.source()))
         .filter_map(|source| Some((catalog_name(rules.foreign.get(&source.peer)?), source.bucket.clone())))
         .collect();

@@ -5,14 +5,13 @@ use super::End;
 use crate::outbound::send::endpoint::{dialect, endpoint};
 use crate::outbound::send::far_end::FarEnd;
 use isthmus_backend::s3::probe::{self, CANARY_MILLIS, Canary};
-use isthmus_backend::s3::{Endpoint, Error, UnfitCause, is_about_credentials};
+use isthmus_backend::s3::{Endpoint, Error};
 use isthmus_backend::{self as store, Store};
 use isthmus_journal::{Journal, LinkId};
-use isthmus_report::ConditionReport;
 use isthmus_report::cause::{Failure, PeerCause};
+use isthmus_report::{ConditionReport, ReasonCode};
 use isthmus_rule::plan::LinkView;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::OptionsByRule;
 use isthmus_rule::{FarDoc, ForeignDoc};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,9 +33,8 @@ const DENIED_EVERY: Duration = Duration::from_secs(10);
 /// Number of requests that checking a bucket takes; its time limit is that of a probe times this.
 const REQUESTS: u32 = 12;
 
-/// The task that health-checks a link's target bucket and allows or pauses sending. `E` is the form in which errors
-/// are published.
-pub struct Gate<E = String> {
+/// The task that health-checks a link's target bucket and allows or pauses sending.
+pub struct Gate {
     pub store: Arc<dyn Store>,
     pub journal: Arc<dyn Journal>,
     pub clock: Arc<dyn Clock>,
@@ -44,7 +42,7 @@ pub struct Gate<E = String> {
     /// The link's current configuration.
     pub view: watch::Receiver<LinkView>,
     pub far: watch::Sender<Option<FarEnd>>,
-    pub trouble: watch::Sender<Option<E>>,
+    pub trouble: watch::Sender<Option<Failure<PeerCause>>>,
     /// Conditions that an operator must fix.
     pub unfit: watch::Sender<Vec<ConditionReport>>,
 }
@@ -63,31 +61,28 @@ struct GateSettings {
 /// The condition for a target that is unsuitable; `None` if it is merely unreachable.
 pub(crate) fn condition_of(last_error: &Error) -> Option<ConditionReport> {
     let Error::Unfit { reason, message } = last_error else { return None };
-    Some(ConditionReport { reason: (*reason).into(), message: message.clone(), holds: true })
+    Some(reason.clone().condition(message.clone(), true))
 }
 
 /// The cause to report for a failed health check.
 pub fn cause_of(error: &Error) -> PeerCause {
-    match (UnfitCause::of(error), error) {
-        (Some(UnfitCause::AccessDenied), _) | (_, Error::Denied(_)) => PeerCause::AccessDenied,
-        _ if is_about_credentials(error) => PeerCause::AccessDenied,
-        (Some(UnfitCause::TargetNotVersioned), _) => PeerCause::Unversioned,
-        (Some(UnfitCause::ClockSkewed), _) => PeerCause::ClockSkewed,
-        // The server or the AWS SDK worded these, and the released error has no other place for a cause.
-        (Some(UnfitCause::EndpointInvalid), Error::Unfit { message, .. })
+    match (error.unfit_reason(), error) {
+        (Some(ReasonCode::AccessDenied), _) | (_, Error::Denied(_)) => PeerCause::AccessDenied,
+        _ if error.is_about_credentials() => PeerCause::AccessDenied,
+        (Some(ReasonCode::TargetNotVersioned), _) => PeerCause::Unversioned,
+        (Some(ReasonCode::ClockSkewed), _) => PeerCause::ClockSkewed,
+        // The server or the AWS SDK worded these, so only their text has the cause.
+        (Some(ReasonCode::EndpointInvalid), Error::Unfit { message, .. })
         | (_, Error::Unreachable(message) | Error::Refused(message)) => PeerCause::of_message(message),
         _ => PeerCause::Unreachable,
     }
 }
 
-impl<E> Gate<E> {
-    /// Runs the health checks until the future is dropped, and publishes errors with or without their cause.
-    pub(crate) async fn check_forever(mut self, options: watch::Receiver<OptionsByRule>)
-    where
-        E: From<Failure<PeerCause>> + PartialEq,
-    {
+impl Gate {
+    /// Runs the health checks until the future is dropped.
+    pub(crate) async fn run(mut self) {
         loop {
-            let last_error = match self.open(&options).await {
+            let last_error = match self.open().await {
                 Ok((settings, end)) => {
                     let rule = self.view.borrow().rule.name.clone();
                     tracing::info!(
@@ -100,7 +95,7 @@ impl<E> Gate<E> {
                     self.trouble.send_replace(None);
                     self.unfit.send_replace(Vec::new());
                     self.far.send_replace(Some(FarEnd::S3(end.clone())));
-                    let closed = self.probe(&settings, &end, &options).await;
+                    let closed = self.probe(&settings, &end).await;
                     self.far.send_replace(None);
                     match closed {
                         Some(last_error) => last_error,
@@ -111,42 +106,42 @@ impl<E> Gate<E> {
                 Err(last_error) => last_error,
             };
             let text = last_error.to_string();
-            let failure = Some(Failure::new(cause_of(&last_error), &text).into());
+            let failure = Some(Failure::new(cause_of(&last_error), &text));
             if *self.trouble.borrow() != failure {
                 let view = self.view.borrow();
                 tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), bucket = %view.destination.bucket, error = text, "Cannot replicate to the S3 target; changes are queued in the change feed.");
             }
             self.trouble.send_replace(failure);
             self.unfit.send_replace(condition_of(&last_error).into_iter().collect());
-            if !self.wait(&last_error, &options).await {
+            if !self.wait(&last_error).await {
                 return;
             }
         }
     }
 
     /// Waits until a failed health check may be retried. Returns `false` if the link is gone.
-    async fn wait(&mut self, last_error: &Error, options: &watch::Receiver<OptionsByRule>) -> bool {
+    async fn wait(&mut self, last_error: &Error) -> bool {
         let pause = match last_error {
-            _ if is_about_credentials(last_error) => REFUSED_PAUSE,
+            _ if last_error.is_about_credentials() => REFUSED_PAUSE,
             // Each try writes and deletes a canary.
-            _ if UnfitCause::AccessDenied.is_cause_of(last_error) => DENIED_PAUSE,
+            _ if last_error.is_unfit_for(ReasonCode::AccessDenied) => DENIED_PAUSE,
             _ => PAUSE,
         };
-        let tried = self.settings(options).await.ok();
+        let tried = self.settings().await.ok();
         let again = Instant::now() + pause;
         loop {
             tokio::select! {
                 () = tokio::time::sleep(PAUSE) => {}
                 changed = self.view.changed() => return changed.is_ok(),
             }
-            if Instant::now() >= again || self.settings(options).await.ok() != tried {
+            if Instant::now() >= again || self.settings().await.ok() != tried {
                 return true;
             }
         }
     }
 
     /// Returns the settings with which the target would be opened now.
-    async fn settings(&self, options: &watch::Receiver<OptionsByRule>) -> Result<GateSettings, Error> {
+    async fn settings(&self) -> Result<GateSettings, Error> {
         let view = self.view.borrow().clone();
         let FarDoc::S3(doc) = view.peer.clone() else {
             return Err(Error::Unreachable("the Peer is not of type S3".into()));
@@ -155,14 +150,13 @@ impl<E> Gate<E> {
             Ok(bucket) => bucket,
             Err(store::Error::NoSuchBucket(name)) => {
                 let message = format!("bucket {name} does not exist at this site");
-                return Err(UnfitCause::BucketNotFound.error(message));
+                return Err(Error::unfit(ReasonCode::BucketNotFound, message));
             }
             Err(e) => return Err(Error::Body(e.to_string())),
         };
-        let missing = |message: String| UnfitCause::CredentialsMissing.error(message);
-        let kms_key = options.borrow().get(&view.rule.name).and_then(|it| it.kms_key.clone());
+        let missing = |message: String| Error::unfit(ReasonCode::CredentialsMissing, message);
         Ok(GateSettings {
-            kms_key,
+            kms_key: view.rule.kms_key.clone(),
             endpoint: endpoint(&self.refs, &doc).await.map_err(missing)?,
             bucket: view.destination.bucket.clone(),
             prefix: view.rule.filter.prefix.clone(),
@@ -171,9 +165,9 @@ impl<E> Gate<E> {
         })
     }
 
-    async fn open(&mut self, options: &watch::Receiver<OptionsByRule>) -> Result<(GateSettings, Arc<End>), Error> {
+    async fn open(&mut self) -> Result<(GateSettings, Arc<End>), Error> {
         self.view.mark_unchanged();
-        let settings = self.settings(options).await?;
+        let settings = self.settings().await?;
         let want = dialect(&settings.doc);
         let canary = self.canary(&settings);
         let time_limit = Duration::from_millis(settings.doc.probe_timeout_millis) * REQUESTS;
@@ -204,16 +198,11 @@ impl<E> Gate<E> {
         }
         let message = "the local bucket has Object Lock but the target bucket does not, so retention and legal holds would \
                        be lost; use an S3 bucket with Object Lock, or set replicate.objectLock: Disabled";
-        Err(UnfitCause::ObjectLockMismatch.error(message))
+        Err(Error::unfit(ReasonCode::ObjectLockMismatch, message))
     }
 
     /// Probes the target until it becomes unsuitable (`Some`) or must be opened again (`None`).
-    async fn probe(
-        &mut self,
-        opened: &GateSettings,
-        end: &End,
-        options: &watch::Receiver<OptionsByRule>,
-    ) -> Option<Error> {
+    async fn probe(&mut self, opened: &GateSettings, end: &End) -> Option<Error> {
         let interval = Duration::from_millis(opened.doc.probe_interval_millis);
         let time_limit = Duration::from_millis(opened.doc.probe_timeout_millis);
         let (mut failures, mut tried_at) = (0, Instant::now());
@@ -238,7 +227,7 @@ impl<E> Gate<E> {
                 Some(error @ (Error::Unfit { .. } | Error::Refused(_))) => return Some(error),
                 _ => {}
             }
-            match self.settings(options).await {
+            match self.settings().await {
                 Ok(settings) if settings == *opened => {}
                 Ok(_) => return None,
                 // Errors of the own store do not concern the target. Missing files are reported as `Unfit`.
