@@ -1,13 +1,11 @@
-//! Both options together, at sites whose store and replicator are separate processes, and with an older peer.
+//! Both options together, at sites whose store and replicator are separate processes, and the refusal of an old peer.
 use super::both_options;
 use super::conditional::{forward_every_kind_of_write, race};
-use super::s3::{MIB, content, status};
+use super::s3::{MIB, content};
 use super::sites::Sites;
 use super::synchronous::change_and_check_the_peer;
 use crate::harness::cores;
 use crate::harness::{Layout, Site};
-use isthmus_report::guarantee::PEER_TOO_OLD;
-use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "release: several sites under load"]
@@ -44,25 +42,19 @@ async fn a_store_on_four_nodes_forwards_decides_and_replicates_synchronously() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "release: needs an older binary"]
-async fn a_peer_of_a_release_without_the_options_is_reported_as_too_old() {
-    let binary =
-        std::env::var_os("ISTHMUS_OLD_BINARY").expect("ISTHMUS_OLD_BINARY names a release without the options");
+async fn a_peer_before_0_4_0_is_refused_and_both_sites_say_what_to_upgrade() {
+    let binary = std::env::var_os("ISTHMUS_OLD_BINARY").expect("ISTHMUS_OLD_BINARY names a release before 0.4.0");
     let mut sites = Sites::write(&[Layout::OneProcess; 2], both_options()).await;
     sites.all[1].processes[0].program = binary.into();
-    let [fra, ams] = sites.pair();
-    let decides = json!({"decidingSite": "fra"});
-    sites.set_options(fra, &json!({"conditionalWrites": decides, "synchronous": {"peers": "One", "timeout": "5s"}}));
-    sites.set_options(ams, &json!({}));
+    sites.all.iter().for_each(|site| sites.set_options(site, &serde_json::json!({})));
     sites.all.iter().for_each(Site::spawn_all);
-    fra.until_reason(|it| it.conditional_writes, PEER_TOO_OLD).await;
-    fra.until_reason(|it| it.synchronous, PEER_TOO_OLD).await;
 
-    let body = content("body", 100);
-    assert_eq!(status(fra.orders().put("synchronous", &body).send().await), 503, "an old peer cannot confirm a write");
-
-    sites.set_options(fra, &json!({"conditionalWrites": decides}));
-    let id = fra.orders().write_object("plain", &body).await;
-    ams.until("the write arrives", async || ams.orders().get("plain").send().await.is_ok()).await;
-    ams.orders().assert_has("plain", &id, &body).await;
-    assert_eq!(status(fra.orders().put("conditional", &body).if_none_match("*").send().await), 503);
+    for site in sites.pair() {
+        let names_the_upgrade = async || {
+            let peers = site.status().await.map(|report| report.peers).unwrap_or_default();
+            let mut errors = peers.into_iter().filter(|peer| !peer.is_up).filter_map(|peer| peer.last_error);
+            errors.any(|error| error.contains("upgrade it to 0.4.0 first"))
+        };
+        site.until("the status names the upgrade", names_the_upgrade).await;
+    }
 }

@@ -8,7 +8,6 @@
 //!   is the last part of the URL path. Types after a semicolon turn several arguments into an array. `tagged(VARIANT)` names a
 //!   variant of the released [`ApiCall`], whose fields are named like the arguments.
 //! - `send` is the client's [`Delivery`].
-//! - `if_unknown` is the result if the store runs a release that lacks the operation. Without it, that refusal is the error.
 //! - `run` does the work, in the process of the store.
 //!
 //! Operations that stream object data do not fit, because a stream is no message, and each has its own rules for when it may be
@@ -18,7 +17,7 @@
 mod declare;
 mod tagged;
 
-pub use declare::{ApiClient, Delivery, Location, Reaches, decode, encode, is_unknown_operation};
+pub use declare::{ApiClient, Delivery, Location, Reaches, decode, encode};
 pub(crate) use tagged::Payload;
 pub use tagged::{has_messages, unexpected};
 
@@ -67,8 +66,7 @@ const CHANGES_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const POSITION_TIMEOUT: Duration = Duration::from_secs(4);
 
 operations! {
-    /// The operations of a store's object layer. Unless a method says otherwise, `None` means that the store is external, or
-    /// runs a release without the operation.
+    /// The operations of a store's object layer. Unless a method says otherwise, `None` means that the store is external.
     pub trait ObjectOperations for objects: Objects, served by object_server {
         /// Returns a bucket's settings, or [`Error::NoSuchBucket`].
         fn bucket(bucket: &str) -> BucketInfo {
@@ -90,7 +88,6 @@ operations! {
         fn activity(token: &str, wait: Duration) -> Option<Activity> {
             wire: json(activity::OPERATION; token: String, wait: u64),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: objects.feed.activity(token, wait).await.map(Some),
         }
 
@@ -213,7 +210,6 @@ operations! {
         fn completeness(result: Option<(Completeness, Cursor)>) -> Option<(Completeness, Cursor)> {
             wire: tagged(Completeness),
             send: Within(HEALTH_TIMEOUT),
-            if_unknown: Ok(None),
             run: {
                 // Only a store that can run without its replicator tracks this, so the server answers the call itself.
                 _ = (objects, &result);
@@ -225,7 +221,6 @@ operations! {
         fn administer_pools(request: PoolRequest) -> PoolList {
             wire: tagged(Pools),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Err(Error::Invalid("the store's release does not support pools; upgrade it".into())),
             run: objects.administer_pools(request).await,
         }
 
@@ -233,7 +228,6 @@ operations! {
         fn workers() -> Option<Vec<WorkerStatus>> {
             wire: tagged(Workers),
             send: Within(BRIEF),
-            if_unknown: Ok(None),
             run: Ok(Some(objects.workers().list())),
         }
 
@@ -242,7 +236,6 @@ operations! {
         fn lost_versions(after: Option<&str>) -> Option<LostList> {
             wire: tagged(LostVersions),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: objects.lost_list(after).await.map(Some),
         }
 
@@ -251,7 +244,6 @@ operations! {
         fn migration(bucket: &str, request: MigrationRequest) -> Option<MigrationStatus> {
             wire: tagged(Migration),
             send: Once, // A repeated change would conflict with the first one.
-            if_unknown: Err(Error::Invalid("the store's release does not support migrations; upgrade it".into())),
             run: objects.migrations.migration(bucket, request).await,
         }
 
@@ -259,7 +251,6 @@ operations! {
         fn migrations() -> Vec<MigrationStatus> {
             wire: tagged(Migrations),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(Vec::new()),
             run: objects.migrations.list().await,
         }
 
@@ -267,7 +258,6 @@ operations! {
         fn locations() -> Option<Locations> {
             wire: json(locations::OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: Ok(Some(objects.cluster.locations())),
         }
 
@@ -275,7 +265,6 @@ operations! {
         fn passes() -> Vec<PassStatus> {
             wire: json(passes::OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(Vec::new()),
             run: Ok(objects.system.passes.list()),
         }
 
@@ -283,7 +272,6 @@ operations! {
         fn serving(verdict: Option<Verdict>) -> Option<Serving> {
             wire: json(serving::OPERATION),
             send: Repeated(HEALTH_TIMEOUT),
-            if_unknown: Ok(None),
             run: Ok(Some(serving::exchange(objects, verdict).await)),
         }
 
@@ -291,7 +279,6 @@ operations! {
         fn forwarding(request: ForwardingRequest) -> Option<ForwardingAnswer> {
             wire: json(FORWARDING_OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: objects.migrations.forwarding(request).await.map(Some),
         }
 
@@ -299,7 +286,6 @@ operations! {
         fn holds(request: holds::Request) -> Option<Holds> {
             wire: json(holds::OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: Box::pin(storage_object::holds::execute(&objects.system, request)).await.map(Some),
         }
 
@@ -307,7 +293,6 @@ operations! {
         fn recovery_window(request: recovery_window::Request) -> Option<recovery_window::Response> {
             wire: json(recovery_window::OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: storage_object::execute_recovery_window(objects, request).await.map(Some),
         }
 
@@ -315,7 +300,6 @@ operations! {
         fn failover(request: site_roles::Request) -> Option<site_roles::Groups> {
             wire: json(site_roles::OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: Box::pin(objects.coordinator.site_roles.execute(request)).await.map(Some),
         }
 
@@ -323,7 +307,6 @@ operations! {
         fn amend_roles(amendment: site_roles::Amendment) -> Option<site_roles::Locals> {
             wire: json(site_roles::AMEND_OPERATION),
             send: Repeated(BRIEF),
-            if_unknown: Ok(None),
             run: objects.coordinator.site_roles.amend(amendment).await.map(Some),
         }
 
@@ -331,7 +314,6 @@ operations! {
         fn copy_replica(copy: ReplicaCopy) -> Applied {
             wire: json(copies::REPLICA_OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(Applied::NeedsBody),
             run: objects.copies.copy_replica(copy).await,
         }
 
@@ -339,21 +321,18 @@ operations! {
         fn poll_publication(poll: publication::Poll) -> Option<publication::Polled> {
             wire: json(publication::POLL_OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: objects.publisher.poll(poll).await.map(Some),
         }
     }
 }
 
 operations! {
-    /// The operations on a store's buckets and S3 endpoint. `None` means that the store is external, or runs a release without
-    /// them.
+    /// The operations on a store's buckets and S3 endpoint. `None` means that the store is external.
     pub trait Provisioning for provisioner: Provisioner, served by bucket_server {
-        /// Executes a provisioning request. Returns `None` if the store runs an older release that does not support it.
+        /// Executes a provisioning request.
         fn provision(request: ProvisionRequest) -> Option<ProvisionAnswer> {
             wire: tagged(Provision),
             send: Once, // A repeated request would find the bucket that the first one created.
-            if_unknown: Ok(None),
             run: provisioner.answer(request).await.map(Some),
         }
 
@@ -361,7 +340,6 @@ operations! {
         fn endpoint_settings() -> Option<EndpointSettings> {
             wire: json(endpoint::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: provisioner.endpoint().await.map(Some),
         }
 
@@ -369,7 +347,6 @@ operations! {
         fn team_buckets(request: team_buckets::Request) -> Option<team_buckets::Response> {
             wire: json(team_buckets::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: provisioner.team_buckets(request).await.map(Some),
         }
 
@@ -377,7 +354,6 @@ operations! {
         fn share_buckets(request: shared_buckets::Request) -> Option<shared_buckets::Response> {
             wire: json(shared_buckets::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: provisioner.share_buckets(request).await.map(Some),
         }
 
@@ -385,14 +361,13 @@ operations! {
         fn serve_upload(request: remote_upload::Request) -> Option<remote_upload::Reply> {
             wire: json(remote_upload::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: Ok(Some(provisioner.serve_upload(request).await)),
         }
     }
 }
 
 operations! {
-    /// The operations on a store's accounts. `None` means that the store runs a release without them.
+    /// The operations on a store's accounts. `None` means that the store is external.
     pub trait Administration for accounts: Accounts, served by account_server {
         /// Executes an account request. The change is effective on return. After [`Error::Unavailable`] it may still take
         /// effect.
@@ -406,7 +381,6 @@ operations! {
         fn share(request: sharing::Request) -> Option<sharing::Response> {
             wire: json(sharing::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
-            if_unknown: Ok(None),
             run: accounts.share(request).await.map(Some),
         }
     }

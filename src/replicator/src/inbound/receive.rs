@@ -130,6 +130,10 @@ impl Receiver for SiteReceiver {
         self.receive_traced(incoming, Some(slot)).await
     }
 
+    fn has_old_release(&self, peer: &str) -> bool {
+        self.channel.has_old_release(peer)
+    }
+
     fn publishes(&self) -> bool {
         self.takes_pieces()
     }

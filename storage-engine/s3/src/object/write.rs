@@ -25,6 +25,7 @@ use s3s::{S3Request, S3Response, S3Result, TrailingHeaders, s3_error};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use storage_model::version::MadeBy;
+use storage_object::audit::deletes::with_author;
 use storage_object::operation::delete::DeleteOptions;
 use storage_object::{self as object, BodyClaims, Error, NewObject};
 

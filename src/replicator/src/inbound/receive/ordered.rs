@@ -69,7 +69,7 @@ impl SiteReceiver {
         }
         let link = self.staging_name(link, &bucket).to_string();
         let polled = self.store.poll_publication(Poll { link, ..poll }).await.map_err(unavailable)?;
-        let (progress, conflicts) = polled.ok_or(CallError::TooOld)?;
+        let (progress, conflicts) = polled.ok_or(CallError::Unsupported)?;
 
         // A staged version can conflict only once it is published.
         for Conflicting(version) in conflicts {

@@ -14,7 +14,6 @@ use isthmus_backend::recovery_window::{RecoverableData, Setting};
 use isthmus_link::order::{Disorder, Mode, OrderState, PollAnswer};
 use isthmus_link::{Event, SkipCause};
 use isthmus_peer::channel::{CallError, poll_publication};
-use isthmus_peer::client::PeerInfo;
 use isthmus_peer::ordered::{Poll, Progress, Refusal};
 use isthmus_report::LinkReport;
 use std::sync::atomic::Ordering::Relaxed;
@@ -43,7 +42,7 @@ enum Exact {
 /// How a poll has ended.
 pub(super) enum Polled {
     Answered(PollAnswer),
-    /// The peer or its store is too old to stage changes.
+    /// The peer's store cannot stage changes, because it is external.
     CannotStage,
     /// The peer has given up the poll's run for a later one.
     RunReplaced,
@@ -53,7 +52,7 @@ impl Polled {
     fn of(result: Result<Progress, CallError>) -> Polled {
         let message = match result {
             Ok(progress) => return Polled::Answered(progress.into()),
-            Err(CallError::TooOld) => return Polled::CannotStage,
+            Err(CallError::Unsupported) => return Polled::CannotStage,
             Err(error) => error.to_string(),
         };
         match Refusal::of_message(&message) {
@@ -154,7 +153,7 @@ impl RunningLink<'_> {
     pub(super) fn connection_event(&mut self) -> Event {
         match &*self.far_end.borrow_and_update() {
             None => Event::PeerDown,
-            Some(FarEnd::Site(connection)) if PeerInfo::of(connection).publishes() => Event::PeerUp(Mode::Staged),
+            Some(FarEnd::Site(connection)) if connection.publishes() => Event::PeerUp(Mode::Staged),
             Some(_) => Event::PeerUp(Mode::Serial),
         }
     }
