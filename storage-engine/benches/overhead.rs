@@ -34,10 +34,11 @@ async fn measure(dir: &Path, size: usize, objects: usize) {
     let OpenedStore { slots, parity } = open_slots(&dirs, None, false).expect("open new drives");
     let drives: Vec<_> = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
     let store = Objects::new(drives, parity, Arc::new(SystemClock), Origin::new("bench"));
-    store.create_bucket("bench", Versioning::Enabled).await.expect("eight drives answer");
+    store.buckets.create_bucket("bench", Versioning::Enabled).await.expect("eight drives answer");
     let written = stream::iter(0..objects).map(async |n| {
         let body = stream::iter([Ok(vec![n as u8; size].into())]).boxed();
         store
+            .operations
             .put("bench", &format!("folder/object-{n:06}"), NewObject::default(), body)
             .await
             .expect("eight drives answer");

@@ -137,7 +137,7 @@ async fn a_change_ends_the_wait_for_it(store: &Arc<dyn Store>) {
     tokio::pin!(waiting);
     assert!((&mut waiting).now_or_never().is_none());
     let put = NewObject { traceparent: Some("00-trace".into()), ..NewObject::default() };
-    let version = peer.0.put(BUCKET, "awaited", put, body(b"now")).await.unwrap().version;
+    let version = peer.0.operations.put(BUCKET, "awaited", put, body(b"now")).await.unwrap().version;
     let (batch, applied) = within(futures::future::join(waiting, copy(&**store, &peer, &version))).await;
     assert_eq!(applied.unwrap(), Applied::Applied);
     let mut batch = batch.unwrap();
@@ -177,7 +177,7 @@ async fn a_version_comes_in_pieces_and_some_of_its_bytes_are_read(store: &dyn St
     let Some(pieces) = store.pieces() else { return };
     let peer = BundledStore(objects("large").await);
     let whole: Vec<u8> = (0..(2 << 20) + 5_000).map(|at| (at / 251 + at) as u8).collect();
-    let version = peer.0.put(BUCKET, "in/pieces", NewObject::default(), body(&whole)).await.unwrap().version;
+    let version = peer.0.operations.put(BUCKET, "in/pieces", NewObject::default(), body(&whole)).await.unwrap().version;
     let layout = PieceLayout::new(whole.len() as u64, 1 << 20).unwrap();
     let apply = || pieces.apply_pieces(BUCKET, version.clone(), layout, None);
     assert_eq!(apply().await.unwrap(), Applied::NeedsBody);
@@ -208,8 +208,13 @@ async fn a_backlog_is_of_what_somebody_is_after(store: &dyn Store) {
     for (site, count) in [("talkative", 3), ("silent", 1)] {
         let peer = BundledStore(objects(site).await);
         for n in 0..count {
-            let version =
-                peer.0.put(BUCKET, &format!("of/{site}/{n}"), NewObject::default(), body(b"")).await.unwrap().version;
+            let version = peer
+                .0
+                .operations
+                .put(BUCKET, &format!("of/{site}/{n}"), NewObject::default(), body(b""))
+                .await
+                .unwrap()
+                .version;
             copy(store, &peer, &version).await.unwrap();
         }
     }
@@ -248,7 +253,8 @@ async fn read_or_none(store: &dyn Store, version: &Version) -> Vec<u8> {
 
 async fn a_body_that_breaks_leaves_nothing(store: &dyn Store) {
     let peer = BundledStore(objects("broken").await);
-    let version = peer.0.put(BUCKET, "cut", NewObject::default(), body(&[1; 300_000])).await.unwrap().version;
+    let version =
+        peer.0.operations.put(BUCKET, "cut", NewObject::default(), body(&[1; 300_000])).await.unwrap().version;
     let layout = body(&[1; 200_000]).chain(stream::iter([Err(std::io::Error::other("cut on its way"))])).boxed();
     let err = store.apply_version(BUCKET, version.clone(), Some(layout), None).await.unwrap_err();
     assert!(matches!(&err, Error::Body(why) if why.to_string().contains("cut on its way")), "{err:?}");

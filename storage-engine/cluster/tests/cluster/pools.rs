@@ -375,7 +375,7 @@ async fn add_a_pool_during_uploads() -> Option<[u16; 2]> {
 
     // The second upload only begins in the next term, so it does not hold the pool up.
     read_status(&mut paused).await.filter(|status| *status == 100)?;
-    cluster.primary().await.1.pools().get(1)?;
+    cluster.primary().await.1.pools.statuses().get(1)?;
     paused.write_all(&body).await.ok()?;
     Some([first, read_status(&mut paused).await?])
 }

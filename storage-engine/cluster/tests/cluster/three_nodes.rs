@@ -32,7 +32,7 @@ async fn each_node_of_a_converted_store_can_be_replaced_in_turn() {
         cluster.start(lost).await;
     }
     cluster.until_healthy().await;
-    assert_eq!(cluster.primary().await.1.redundancy().tolerated_failures, Some(1));
+    assert_eq!(cluster.primary().await.1.redundancy.current().tolerated_failures, Some(1));
     holds(&cluster, 2, &keys).await;
 }
 

@@ -109,7 +109,7 @@ enum Act {
 async fn two_sites_agree(acts: [(usize, Act); 3], sends: [u8; 2]) {
     let story = format!("{acts:?}, sends {sends:?}");
     let (mut a, mut b) = (Site::start("a").await, Site::start("b").await);
-    let id = a.store.0.put(BUCKET, "k", NewObject::default(), body(b"bytes")).await.unwrap().version.id;
+    let id = a.store.0.operations.put(BUCKET, "k", NewObject::default(), body(b"bytes")).await.unwrap().version.id;
     a.send(&b).await;
     let mut done = Vec::new();
     for (step, (site, act)) in acts.into_iter().enumerate() {
