@@ -3,7 +3,7 @@
 //!
 //! [`Replicator`] creates the services in the submodules, runs them and assembles their reports. Each service owns its
 //! state and knows only the services that it uses. `isthmus_link` makes the decisions about each version. Status reports
-//! never wait for a peer. `role/replication.rs` creates and runs the replicator.
+//! never wait for a peer. `isthmus_process::replication` creates and runs the replicator.
 //!
 //! # Lock order
 //! Only one task applies rule sets, first to the connections and then to the links. Readers may see the state between
