@@ -170,5 +170,5 @@ fn keys_of(site: &Site) -> [(&'static str, &str); 2] {
 
 /// Runs a command through a site's admin API, as its administrator.
 pub fn at_endpoint(site: &Site, line: &str) -> (i32, String) {
-    isthmus(&format!("{line} --endpoint {}", site.endpoint), &keys_of(site))
+    isthmus(&format!("{line} --site {}", site.endpoint), &keys_of(site))
 }

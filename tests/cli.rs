@@ -70,7 +70,7 @@ fn the_demo_on_three_nodes_loses_nothing_when_the_primary_is_killed() {
 fn an_unknown_key_is_refused_before_anything_starts() {
     let dir = tempfile::tempdir().expect("make a directory");
     let file = config(dir.path(), "d0, d1, d2, d3", "  drvies: 4\n");
-    let output = isthmus(dir.path(), &["site", "--config", &file]);
+    let output = isthmus(dir.path(), &["serve", "--config", &file]);
     assert_eq!(output.status.code(), Some(64), "{}", stderr(&output));
     assert!(stderr(&output).contains("drvies"), "{}", stderr(&output));
     assert!(!dir.path().join("d0").exists(), "no drive is touched");
@@ -82,7 +82,7 @@ fn a_verb_whose_reader_is_gone_ends_without_a_word() {
     let (reader, writer) = std::io::pipe().expect("make a pipe");
     drop(reader);
     let mut verb = crate::harness::command();
-    let output = verb.current_dir(dir.path()).args(["crds", "--dir", "."]).stdout(writer).output();
+    let output = verb.current_dir(dir.path()).args(["tools", "crds", "--dir", "."]).stdout(writer).output();
     let output = output.expect("run isthmus");
     assert_eq!((output.status.code(), stderr(&output).as_str()), (Some(141), ""));
 }
@@ -91,7 +91,7 @@ fn a_verb_whose_reader_is_gone_ends_without_a_word() {
 fn an_impossible_layout_is_refused() {
     let dir = tempfile::tempdir().expect("make a directory");
     let file = config(dir.path(), "d0, d1, d2, d3", "  parity: 4\n");
-    let output = isthmus(dir.path(), &["site", "--config", &file]);
+    let output = isthmus(dir.path(), &["serve", "--config", &file]);
     assert_eq!(output.status.code(), Some(64), "{}", stderr(&output));
     assert!(stderr(&output).contains("parity"), "{}", stderr(&output));
 }
@@ -110,7 +110,7 @@ fn the_statement_that_decides_about_an_access_is_named() {
         "Resource": "arn:aws:s3:::logs/*", "Condition": {"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}}}]}"#;
     fs::write(dir.path().join("bucket.json"), policy).expect("write the policy");
     let explain = |args: &[&str]| {
-        let output = isthmus(dir.path(), &[&["store", "explain-access", "--config", &file], args].concat());
+        let output = isthmus(dir.path(), &[&["policy", "check", "--config", &file], args].concat());
         (output.status.code(), String::from_utf8_lossy(&output.stdout).trim().to_owned(), stderr(&output))
     };
     let (code, said, _) = explain(&["ann", "s3:GetObject", "logs/ann/x"]);
@@ -118,7 +118,7 @@ fn the_statement_that_decides_about_an_access_is_named() {
     assert_eq!(explain(&["ann", "s3:PutObject", "logs/ann/x"]).0, Some(1));
     assert_eq!(explain(&["demo", "s3:PutObject", "logs/x"]).0, Some(0));
     let from = |address| {
-        explain(&["--bucket-policy", "bucket.json", "--with", address, "anonymous", "s3:GetObject", "logs/x"])
+        explain(&["--bucket-policy", "bucket.json", "--condition", address, "anonymous", "s3:GetObject", "logs/x"])
     };
     assert_eq!(from("aws:SourceIp=10.1.2.3").1, "allowed by statement 1 of the policy of the bucket");
     assert_eq!(from("aws:SourceIp=11.1.2.3").0, Some(1));
@@ -145,14 +145,14 @@ fn wrong_usage_is_64() {
 #[test]
 fn a_process_that_is_not_there_is_unknown_not_healthy() {
     let dir = tempfile::tempdir().expect("make a directory");
-    let output = isthmus(dir.path(), &["status", "--socket", "no.sock"]);
+    let output = isthmus(dir.path(), &["status", "--site", "./no.sock"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(stderr(&output).contains("no.sock"));
 }
 
 /// Verbs of the command line, verbs of verbs too, by their words.
 fn verbs(command: &clap::Command, words: &[String], all: &mut Vec<Vec<String>>) {
-    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
+    for verb in command.get_subcommands() {
         let words = [words, &[verb.get_name().to_owned()]].concat();
         verbs(verb, &words, all);
         all.push(words);
@@ -170,14 +170,14 @@ fn all_verbs() -> Vec<Vec<String>> {
 fn completions_name_every_verb_and_their_shells_take_them() {
     let dir = tempfile::tempdir().expect("make a directory");
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
-        let output = isthmus(dir.path(), &["completions", shell]);
+        let output = isthmus(dir.path(), &["tools", "completions", shell]);
         assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
         let script = String::from_utf8_lossy(&output.stdout);
         for verb in all_verbs() {
             assert!(script.contains(verb.last().expect("a word")), "{shell}: {verb:?}");
         }
     }
-    assert_eq!(isthmus(dir.path(), &["completions", "dos"]).status.code(), Some(64));
+    assert_eq!(isthmus(dir.path(), &["tools", "completions", "dos"]).status.code(), Some(64));
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn the_shells_parse_their_completion_scripts() {
     let dir = tempfile::tempdir().expect("make a directory");
     for shell in ["bash", "zsh", "fish"] {
         let file = dir.path().join(shell);
-        fs::write(&file, isthmus(dir.path(), &["completions", shell]).stdout).expect("write the script");
+        fs::write(&file, isthmus(dir.path(), &["tools", "completions", shell]).stdout).expect("write the script");
         let parsed = Command::new(shell).arg("-n").arg(&file).output().expect(shell);
         assert!(parsed.status.success(), "{shell} -n: {}", stderr(&parsed));
     }
@@ -195,7 +195,7 @@ fn the_shells_parse_their_completion_scripts() {
 #[test]
 fn the_manual_has_a_page_for_every_verb_and_says_the_exit_codes() {
     let dir = tempfile::tempdir().expect("make a directory");
-    let output = isthmus(dir.path(), &["man", "--dir", "man1"]);
+    let output = isthmus(dir.path(), &["tools", "man", "--dir", "man1"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     for words in all_verbs().into_iter().chain([Vec::new()]) {
         let name = [vec!["isthmus".to_owned()], words].concat().join("-");
@@ -215,22 +215,22 @@ fn whoever_cannot_be_reached_is_unknown_in_every_verb_that_asks() {
     let dir = tempfile::tempdir().expect("make a directory");
     let asking: [&[&str]; 13] = [
         &["status"],
-        &["lag"],
-        &["backlog"],
-        &["conflicts"],
-        &["explain", "bucket/key"],
-        &["retry", "rule"],
-        &["suspend", "--rule", "rule"],
-        &["resume", "--rule", "rule"],
-        &["release", "rule"],
-        &["verify", "rule"],
-        &["drill", "list"],
-        &["drill", "abort"],
-        &["failover", "--dry-run", "--peer", "ams"],
+        &["rule", "lag"],
+        &["rule", "backlog"],
+        &["rule", "conflicts"],
+        &["object", "locate", "bucket/key"],
+        &["rule", "retry", "rule"],
+        &["rule", "suspend", "rule"],
+        &["rule", "resume", "rule"],
+        &["rule", "release", "rule"],
+        &["rule", "verify", "rule"],
+        &["failover", "drill", "list"],
+        &["failover", "drill", "abort"],
+        &["failover", "plan", "ams"],
     ];
     for verb in asking {
         for format in ["table", "wide", "json", "yaml"] {
-            let output = isthmus(dir.path(), &[verb, &["--socket", "nobody.sock", "-o", format]].concat());
+            let output = isthmus(dir.path(), &[verb, &["--site", "./nobody.sock", "-o", format]].concat());
             assert_eq!(output.status.code(), Some(2), "{verb:?} {format}: {}", stderr(&output));
             assert!(
                 stderr(&output).contains("nobody.sock") && output.stdout.is_empty(),
@@ -238,7 +238,7 @@ fn whoever_cannot_be_reached_is_unknown_in_every_verb_that_asks() {
                 stderr(&output)
             );
         }
-        let output = isthmus(dir.path(), &[verb, &["--socket", "nobody.sock", "-o", "xml"]].concat());
+        let output = isthmus(dir.path(), &[verb, &["--site", "./nobody.sock", "-o", "xml"]].concat());
         assert_eq!(output.status.code(), Some(64), "{verb:?}");
     }
     assert_eq!(isthmus(dir.path(), &["certificates"]).status.code(), Some(64));

@@ -94,7 +94,7 @@ fn write_site(root: &Path, name: &str, peer: &str, api: u16, peer_port: u16, pee
 
 fn write_certificates(root: &Path) {
     let certs = harness::command()
-        .args(["certs", root.join("certs").to_str().unwrap(), "--trust-domain", "roles.example"])
+        .args(["tools", "certs", root.join("certs").to_str().unwrap(), "--trust-domain", "roles.example"])
         .args(["--site", "a=127.0.0.1,localhost", "--site", "b=127.0.0.1,localhost"])
         .status();
     assert!(certs.unwrap().success());
@@ -237,7 +237,7 @@ async fn roles_apart_replicate_both_ways_and_survive_each_others_death() {
 
     // A drill is driven by the replicator, with its canary at a store in another process.
     for plan in [["partition", "2s"], ["switchover", "1s"]] {
-        let drill = ["drill", "run", "--peer", "b", "--type", plan[0], "--duration", plan[1]];
+        let drill = ["failover", "drill", "run", "b", "--type", plan[0], "--duration", plan[1]];
         harness::ended(&replicator.cli(&drill).await, 0);
     }
     let left = at_a.list_buckets().send().await.unwrap();
@@ -345,7 +345,7 @@ fn settings_of_a_role_are_refused_before_a_port_is_bound() {
     let run = |role: &str, text: &str| {
         fs::write(dir.path().join("role.yaml"), text).unwrap();
         let mut isthmus = harness::command();
-        let output = isthmus.current_dir(dir.path()).args([role, "--config", "role.yaml"]).output().unwrap();
+        let output = isthmus.current_dir(dir.path()).args(harness::serving(role, "role.yaml")).output().unwrap();
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     let text = store_section(0) + "api: {listen: \"127.0.0.1:0\", tls_dir: nowhere, clients: [anybody]}\norigin: a\n";
@@ -374,7 +374,7 @@ fn settings_of_a_role_are_refused_before_a_port_is_bound() {
 async fn a_store_alone_takes_empty_drives_for_a_new_store_only_when_told() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let store = Process::new(dir, &["store", "--config", "store.yaml"]).with_deadline(DEADLINE);
+    let store = Process::new(dir, &["serve", "--only", "store", "--config", "store.yaml"]).with_deadline(DEADLINE);
     isthmus_support::certificate::make(&dir.join("certs"), "t", &[("a", &["localhost"][..])]).unwrap();
     fs::write(dir.join("secret-key"), SECRET).unwrap();
     let api = "api: {listen: \"127.0.0.1:0\", tls_dir: certs/a/store, clients: [\"spiffe://t/site/a/replicator\"]}\n";

@@ -113,10 +113,10 @@ async fn assert_fenced(endpoint: &str, upload: &str) {
 async fn make_standby(fra: &Site, ams: &Site) -> String {
     fra.put(BUCKET, "kept").await;
     let upload = fra.s3.create_multipart_upload().bucket(BUCKET).key("parts").send().await.unwrap();
-    let refusal = fra.run("failover switch --peer ams", 64).await;
+    let refusal = fra.run("failover switch ams", 64).await;
     assert!(refusal.contains("run there: isthmus failover allow fra"), "{refusal}");
     ams.run("failover allow fra", 0).await;
-    fra.run("failover switch --peer ams", 0).await;
+    fra.run("failover switch ams", 0).await;
     assert!(ams.has(BUCKET, "kept").await);
     upload.upload_id.unwrap()
 }
@@ -158,7 +158,7 @@ async fn the_command_that_a_peer_is_told_to_run_has_this_sites_options() {
     let [fra, _] = sites.first();
     fra.run("failover allow ams --confirm-start", 0).await;
     let command = "run there: isthmus failover allow fra --include '*' --confirm-start";
-    for asking in ["failover status", "failover switch --peer ams"] {
+    for asking in ["failover status", "failover switch ams"] {
         fra.until_prints(asking, &[command]).await;
     }
 }
@@ -175,9 +175,9 @@ async fn a_standby_on_four_nodes_stays_fenced_under_each_primary() {
     }
     fra.processes[1].kill().await;
     assert_fenced(&fra.endpoint, &upload).await;
-    sites.switch(ams, "--peer fra").await;
+    sites.switch(ams, "fra").await;
     fra.put(BUCKET, "back").await;
-    sites.switch(ams, "--peer ams").await;
+    sites.switch(ams, "ams").await;
     assert!(ams.has(BUCKET, "back").await);
     assert_wiped_site_waits(fra, ams).await;
 }

@@ -58,7 +58,7 @@ pub fn separate_roles(site: &Site, api: &str, store: Json, replicator: Json) -> 
     let replicator = merged(json!({"peer_listen": any, "admin_listen": any}), replicator);
     [("store", store), ("replicator", replicator)].map(|(role, keys)| {
         site.write(&format!("{role}.yaml"), &keys.to_string());
-        Process::new(&site.dir, &[role, "--config", &format!("{role}.yaml")])
+        Process::new(&site.dir, &crate::harness::serving(role, &format!("{role}.yaml")))
     })
 }
 

@@ -126,6 +126,13 @@ pub fn said(dir: &Path, line: &str, code: i32) -> String {
     said
 }
 
+/// Returns the arguments that start a `site`, a `store` or a `replicator`. The role may be followed by flags.
+pub fn serving<'a>(role: &'a str, config: &'a str) -> Vec<&'a str> {
+    let mut words = role.split(' ').peekable();
+    let serve: &[&str] = if words.next_if_eq(&"site").is_some() { &["serve"] } else { &["serve", "--only"] };
+    serve.iter().copied().chain(words).chain(["--config", config]).collect()
+}
+
 /// Starts a [`Process`] with its defaults.
 pub fn spawn(dir: &Path, args: &[&str]) -> Process {
     Process::new(dir, args).spawned()

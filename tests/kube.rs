@@ -130,7 +130,7 @@ async fn kube_sites_join_by_a_token_share_a_bucket_and_part() {
     b.until_ready().await;
 
     // As a Secret that is mounted while the pod runs.
-    let invited = a.isthmus(&["invite", "b"]);
+    let invited = a.isthmus(&["peer", "invite", "b"]);
     std::fs::write(b.dir.join("token"), invited.lines().last().expect("a token")).expect("write the token");
     for (site, peer) in [(a, "b"), (b, "a")] {
         api.until(&site.namespace, "Peer", peer, |s| condition(s, "Connected") == "True Connected").await;
@@ -145,7 +145,7 @@ async fn kube_sites_join_by_a_token_share_a_bucket_and_part() {
     b.put("back", 5).await;
     a.until_holds("back", 5).await;
 
-    a.isthmus(&["leave", "b"]);
+    a.isthmus(&["peer", "remove", "b"]);
     for (site, peer) in [(a, "b"), (b, "a")] {
         api.until_gone(&site.namespace, "ReplicationRule", &format!("{BUCKET}-to-{peer}")).await;
         api.until_gone(&site.namespace, "Peer", peer).await;

@@ -37,7 +37,7 @@ async fn one_line_makes_a_site_and_goes_on_with_it_the_next_day() {
     assert_eq!(refused.raw_response().unwrap().status().as_u16(), 501);
     let secret = first.secret_key.clone();
 
-    let again = isthmus(dir.path(), &["site", "fra"]);
+    let again = isthmus(dir.path(), &["serve", "fra"]);
     let said = String::from_utf8_lossy(&again.stderr).into_owned();
     assert_eq!((again.status.code(), said.contains("is already running")), (Some(64), true), "{said}");
     let status = isthmus(dir.path(), &["status", "-o", "json"]);
@@ -71,17 +71,17 @@ async fn a_site_that_was_created_with_encryption_stores_sse_s3_objects() {
 
 /// Makes a user in the running site below `dir`, and asks what it may do.
 fn users_are_made_judged_and_shut_out(dir: &Path) {
-    let store = |args: &[&str]| {
-        let output = isthmus(dir, &[&["store"], args].concat());
+    let run = |args: &[&str]| {
+        let output = isthmus(dir, args);
         (output.status.code(), String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
-    let may = |action| store(&["explain-access", "ann", action, "photos/a"]);
-    assert_eq!(store(&["user", "add", "ann", "--policy", "readonly"]).0, Some(0));
+    let may = |action| run(&["policy", "check", "ann", action, "photos/a"]);
+    assert_eq!(run(&["user", "add", "ann", "--policy", "readonly"]).0, Some(0));
     assert_eq!(may("s3:GetObject"), (Some(0), "allowed by statement 1 of readonly".into()));
     assert_eq!(may("s3:PutObject").0, Some(1));
-    assert_eq!(store(&["user", "disable", "ann"]).0, Some(0));
+    assert_eq!(run(&["user", "disable", "ann"]).0, Some(0));
     assert_eq!(may("s3:GetObject"), (Some(1), "ann is disabled and may do nothing".into()));
-    assert_eq!(store(&["explain-access", "eve", "s3:GetObject", "photos/a"]).0, Some(64));
+    assert_eq!(run(&["policy", "check", "eve", "s3:GetObject", "photos/a"]).0, Some(64));
 }
 
 async fn an_auditor_sees_what_is_locked(dir: &Path, client: &aws_sdk_s3::Client) {
@@ -91,11 +91,11 @@ async fn an_auditor_sees_what_is_locked(dir: &Path, client: &aws_sdk_s3::Client)
     put("kept/a").object_lock_mode("COMPLIANCE".into()).object_lock_retain_until_date(until).send().await.unwrap();
     put("kept/b").object_lock_legal_hold_status("ON".into()).send().await.unwrap();
     put("loose").send().await.unwrap();
-    let all = said(dir, "store locks records", 1);
+    let all = said(dir, "bucket locks records", 1);
     assert!(all.contains("COMPLIANCE  2100-01-01") && all.contains("OPEN  2 of 3 versions"), "{all}");
-    let held: Json = serde_json::from_str(&said(dir, "store locks records --prefix kept/b -o json", 0)).unwrap();
+    let held: Json = serde_json::from_str(&said(dir, "bucket locks records --prefix kept/b -o json", 0)).unwrap();
     assert_eq!((&held["key"], &held["legal_hold"]), (&"kept/b".into(), &true.into()));
-    assert!(said(dir, "store locks recrods", 64).contains("isthmus bucket list"));
+    assert!(said(dir, "bucket locks recrods", 64).contains("isthmus bucket list"));
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_mistyped_line_is_answered_with_a_right_one_and_makes_nothing() {
             "--address fra.example.org",
         ),
     ] {
-        let output = isthmus(dir.path(), &[&["site"], typed.as_slice()].concat());
+        let output = isthmus(dir.path(), &[&["serve"], typed.as_slice()].concat());
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(64), "{typed:?}: {said}");
         assert!(said.contains(answer), "{typed:?} is not answered with {answer}: {said}");
@@ -137,14 +137,14 @@ fn a_mistyped_line_is_answered_with_a_right_one_and_makes_nothing() {
 /// Addresses that lead nowhere, from here and from there: nothing is written, and the answer says what to type or to change.
 async fn nobody_is_reached_at_a_wrong_address(dir: &Path, token: &str) {
     let closed = harness::free_ports::<1>()[0];
-    let invited = said(dir, &format!("invite ams --socket one/fra --address 127.0.0.1:{closed}"), 0);
+    let invited = said(dir, &format!("peer invite ams --site one/fra --address 127.0.0.1:{closed}"), 0);
     let elsewhere = invited.lines().last().unwrap_or_default().trim_start_matches("isthmus peer join ");
-    let answer = said(dir, &format!("join {elsewhere} --socket two/ams"), 64);
+    let answer = said(dir, &format!("peer join {elsewhere} --site two/ams"), 64);
     assert!(answer.contains(&format!("127.0.0.1:{closed}")) && answer.contains("--address HOST:PORT"), "{answer}");
 
     // That invitation took the place of the first one; ams is invited anew and says that it is at another port.
-    assert!(said(dir, &format!("join {token} --socket two/ams"), 64).contains("isthmus peer invite ams"));
-    let token = said(dir, "invite ams --socket one/fra", 0);
+    assert!(said(dir, &format!("peer join {token} --site two/ams"), 64).contains("isthmus peer invite ams"));
+    let token = said(dir, "peer invite ams --site one/fra", 0);
     let token = token.lines().last().unwrap_or_default().trim_start_matches("isthmus peer join ").to_string();
     let file = dir.join("two/ams/rules/site.yaml");
     let before = fs::read_to_string(&file).unwrap();
@@ -153,10 +153,10 @@ async fn nobody_is_reached_at_a_wrong_address(dir: &Path, token: &str) {
     let write = async |text: &str, endpoint: &str| {
         fs::write(&file, text).unwrap();
         // An invitation has the endpoint that is in effect.
-        until(endpoint, async || said(dir, "invite waw --socket two/ams", 0).contains(endpoint)).await;
+        until(endpoint, async || said(dir, "peer invite waw --site two/ams", 0).contains(endpoint)).await;
     };
     write(&before.replace(line, &elsewhere), &format!("127.0.0.1:{closed}.")).await;
-    let answer = said(dir, &format!("join {token} --socket two/ams"), 64);
+    let answer = said(dir, &format!("peer join {token} --site two/ams"), 64);
     assert!(answer.contains("fra cannot reach ams at") && answer.contains("--address HOST:PORT"), "{answer}");
     let port = line.split("\"").nth(1).unwrap_or(line).rsplit(':').next().unwrap();
     write(&before, &format!(":{port}.")).await;
@@ -187,49 +187,49 @@ async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
 
     let token =
         |said: String| said.lines().last().unwrap_or_default().trim_start_matches("isthmus peer join ").to_string();
-    let invite = |name: &str| token(said(dir, &format!("invite {name} --socket one/fra"), 0));
+    let invite = |name: &str| token(said(dir, &format!("peer invite {name} --site one/fra"), 0));
     // What goes wrong is refused, and leaves nothing.
     let before = (files(&dir.join("one/fra/rules")), files(&dir.join("two/ams/rules")));
     let (old, good) = (invite("ams"), invite("ams"));
-    assert!(said(dir, "invite fra --socket one/fra", 64).contains("fra is this site itself"));
+    assert!(said(dir, "peer invite fra --site one/fra", 64).contains("fra is this site itself"));
     for (token, answer) in [
         (&good[..good.len() - 3], "cut off"),
         (&invite("waw"), "isthmus peer invite ams"),
         (&old, "replaced by a newer one"),
         ("abc", "invalid join token"),
     ] {
-        let said = said(dir, &format!("join {token} --socket two/ams"), 64);
+        let said = said(dir, &format!("peer join {token} --site two/ams"), 64);
         assert!(said.contains(answer), "{answer}: {said}");
     }
-    assert!(said(dir, &format!("join {good} --socket one/fra"), 64).contains("both sites are called fra"));
-    assert!(said(dir, &format!("join {good} --socket nowhere"), 2).contains("isthmus serve ams"));
-    assert!(said(dir, "replicate photos --to ams --socket one/fra", 64).contains("isthmus peer invite ams"));
+    assert!(said(dir, &format!("peer join {good} --site one/fra"), 64).contains("both sites are called fra"));
+    assert!(said(dir, &format!("peer join {good} --site ./nowhere"), 2).contains("isthmus serve ams"));
+    assert!(said(dir, "replicate photos --to ams --site one/fra", 64).contains("isthmus peer invite ams"));
     // An hour passes.
     let until = Token::read(&good).expect("it is whole").until_millis.to_string();
     harness::rewrite(&dir.join("one/fra/invitations/ams.json"), &until, "1700000000000");
-    let answer = said(dir, &format!("join {good} --socket two/ams"), 64);
+    let answer = said(dir, &format!("peer join {good} --site two/ams"), 64);
     assert!(answer.contains("expired at 2023-11-14") && answer.contains("isthmus peer invite ams"), "{answer}");
     nobody_is_reached_at_a_wrong_address(dir, &good).await;
     let good = invite("ams");
     assert_eq!(before, (files(&dir.join("one/fra/rules")), files(&dir.join("two/ams/rules"))));
 
-    let joined = said(dir, &format!("join {good} --socket two/ams"), 0);
+    let joined = said(dir, &format!("peer join {good} --site two/ams"), 0);
     assert!(joined.contains("rules/peer-fra.yaml") && joined.contains("rules/peer-ams.yaml"), "{joined}");
-    assert!(said(dir, &format!("join {good} --socket two/ams"), 64).contains("already a peer"));
-    assert!(said(dir, "replicate music --to ams --socket one/fra", 64).contains("no bucket music"));
-    let shared = said(dir, "replicate photos --with ams --socket one/fra", 0);
+    assert!(said(dir, &format!("peer join {good} --site two/ams"), 64).contains("already a peer"));
+    assert!(said(dir, "replicate music --to ams --site one/fra", 64).contains("no bucket music"));
+    let shared = said(dir, "replicate photos --with ams --site one/fra", 0);
     assert!(shared.contains("bucket photos") && shared.contains("photos-to-ams.yaml"), "{shared}");
     assert_eq!(arrives(&ams.s3, "before").await, b"before", "it was there when the command ended");
     put(&ams, "back").await;
     assert_eq!(arrives(&fra.s3, "back").await, b"back");
-    assert!(said(dir, "replicate photos --with ams --socket one/fra", 0).contains("REPLICATED"), "twice is once");
+    assert!(said(dir, "replicate photos --with ams --site one/fra", 0).contains("REPLICATED"), "twice is once");
     for site in ["one/fra", "two/ams"] {
         let checked = said(dir, &format!("check --config {site}/site.yaml"), 0);
         assert!(!checked.contains("has no effect"), "{checked}");
     }
     users_travel_where_both_sites_say_so(dir, &ams).await;
 
-    said(dir, "leave ams --socket one/fra", 0);
+    said(dir, "peer remove ams --site one/fra", 0);
     assert_eq!(before, (files(&dir.join("one/fra/rules")), files(&dir.join("two/ams/rules"))));
     assert_eq!(arrives(&ams.s3, "back").await, b"back", "leaving deletes no object");
     drop(fra);
@@ -239,7 +239,7 @@ async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
 /// A user that is made at fra reads at ams once both Peer documents say so, and until fra disables it.
 async fn users_travel_where_both_sites_say_so(dir: &Path, ams: &Site) {
     fs::write(dir.join("secret"), "the secret of ann").unwrap();
-    said(dir, "store user add ann --policy readonly --access-key ann --secret-key-file secret --socket one/fra", 0);
+    said(dir, "user add ann --policy readonly --access-key ann --secret-key-file secret --site one/fra", 0);
     let ann = ams.client("ann", "the secret of ann");
     let reads = async || ann.get_object().bucket("photos").key("before").send().await.is_ok();
     let enable = |file: &str, switch: &str| {
@@ -251,8 +251,8 @@ async fn users_travel_where_both_sites_say_so(dir: &Path, ams: &Site) {
     enable("one/fra/rules/peer-ams.yaml", "giveUsers");
     until("ann reads at ams", reads).await;
     assert!(ann.put_object().bucket("photos").key("hers").send().await.is_err(), "her policy came along");
-    assert!(said(dir, "store user disable ann --socket two/ams", 64).contains("comes from peer fra"));
-    said(dir, "store user disable ann --socket one/fra", 0);
+    assert!(said(dir, "user disable ann --site two/ams", 64).contains("comes from peer fra"));
+    said(dir, "user disable ann --site one/fra", 0);
     until("ann is shut out at ams", async || !reads().await).await;
 }
 
@@ -279,7 +279,7 @@ async fn without_its_vault_a_site_starts_and_writes_nothing_plain_in_the_place_o
     fs::write(dir.join("fra/keys"), "first:vault:v1:abc").unwrap();
     fs::write(dir.join("fra/token"), "wrong").unwrap();
     set("encryption_keys_file: keys");
-    assert!(said(dir, "site fra", 64).contains("store.encryption_vault"));
+    assert!(said(dir, "serve fra", 64).contains("store.encryption_vault"));
     set(&format!("encryption_vault: {{url: \"{url}\", token_file: token}}"));
 
     let site = Site::serve(dir, &["fra"]).await;

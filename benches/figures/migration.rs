@@ -88,7 +88,7 @@ impl Copy<'_> {
     fn migrate(&self, step: &str) -> Command {
         let mut command = Command::new(&self.args.program);
         command.args(["migrate", step, "--from", &format!("http://{}", self.from), "--bucket", BUCKET]);
-        command.arg("--socket").arg(self.dir.join(SITE).join("admin.sock"));
+        command.arg("--site").arg(self.dir.join(SITE).join("admin.sock"));
         command.envs([("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)]);
         command.env("AWS_REGION", "us-east-1").env_remove("AWS_SESSION_TOKEN").env_remove("AWS_CA_BUNDLE");
         command.kill_on_drop(true);

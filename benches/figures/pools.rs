@@ -65,7 +65,7 @@ pub async fn drain(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
 
 fn pool_command(args: &Args, dir: &Path) -> Command {
     let mut command = Command::new(&args.program);
-    command.args(["store", "pool"]).current_dir(dir.join("solo"));
+    command.args(["storage", "pool"]).current_dir(dir.join("solo"));
     command
 }
 

@@ -166,7 +166,7 @@ pub async fn stop(sites: Vec<Site>) -> anyhow::Result<()> {
 fn spawn(program: &Path, dir: &Path, args: &[&str]) -> anyhow::Result<Child> {
     let log = File::create(dir.join("log"))?;
     Ok(Command::new(program)
-        .args(["site", "--config"])
+        .args(["serve", "--config"])
         .arg(dir.join("site.yaml"))
         .args(args)
         .stdin(std::process::Stdio::null())

@@ -292,7 +292,7 @@ impl Soak<'_> {
     /// Checks that the sites agree with each other and with the clients. Returns the number of objects read.
     async fn compare(&self) -> anyhow::Result<usize> {
         for site in SITES {
-            self.command(site, &["verify", BUCKET]).await?;
+            self.command(site, &["rule", "verify", BUCKET]).await?;
         }
         let mut checked = 0;
         for Site { server, .. } in self.sites {
@@ -323,7 +323,7 @@ impl Soak<'_> {
     /// Runs a command of the program against a site. It must exit with 0.
     async fn command(&self, site: &str, words: &[&str]) -> anyhow::Result<()> {
         let mut command = Command::new(&self.args.program);
-        command.args(words).arg("--socket").arg(self.dir.join(site).join("admin.sock")).kill_on_drop(true);
+        command.args(words).arg("--site").arg(self.dir.join(site).join("admin.sock")).kill_on_drop(true);
         let what = format!("`isthmus {}` at site {site}", words.join(" "));
         let output = timeout(COMMAND_TIMEOUT, command.output()).await.context(what.clone())?.context(what.clone())?;
         if !output.status.success() {

@@ -38,7 +38,7 @@ spec:
       containers:
         - name: replicator
           image: isthmus
-          args: [replicator, --config, /etc/isthmus/replicator.yaml]
+          args: [serve, --only, replicator, --config, /etc/isthmus/replicator.yaml]
           # The directory of the admin socket, so that commands run with `kubectl exec` find it.
           workingDir: /run/isthmus
           ports:

@@ -10,7 +10,7 @@ rules:
   - apiGroups: [replication.isthmus.dev]
     resources: [sites]
     verbs: [create, patch]
-  # `isthmus peer join`, `replicate` and `leave` write Peers, rules and the CA of each peer.
+  # `isthmus peer join`, `replicate` and `peer remove` write Peers, rules and the CA of each peer.
   - apiGroups: [replication.isthmus.dev]
     resources: [peers, replicationrules]
     verbs: [create, patch, delete]

@@ -32,7 +32,7 @@ spec:
       containers:
         - name: store
           image: isthmus
-          args: [store, --config, /etc/isthmus/store.yaml, --create-drive-directories, --wait-for-replicator]
+          args: [serve, --only, store, --config, /etc/isthmus/store.yaml, --create-drive-directories, --wait-for-replicator]
           ports:
             - {name: s3, containerPort: 9000}
             - {name: api, containerPort: 9001}

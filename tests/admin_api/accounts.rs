@@ -73,10 +73,10 @@ async fn ten_thousand_keys_and_their_revocations_reach_a_peer_with_a_separate_st
     let deadline = Duration::from_secs(180);
     crate::wait::until_within("the users arrive", deadline, async || works(&ams, "app-7").await).await;
     pair.restart_fra("").await;
-    pair.run("fra", "store user remove app-7", 0);
+    pair.run("fra", "user remove app-7", 0);
     until("the removal arrives", async || !works(&ams, "app-7").await).await;
     assert!(works(&ams, "app-9999").await && works(&fra, "app-9999").await);
-    assert!(pair.run("ams", "store key list -o json", 0).contains("app-9999"));
+    assert!(pair.run("ams", "key list -o json", 0).contains("app-9999"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -62,7 +62,7 @@ impl Audit {
 }
 
 fn at_socket(site: &Site, line: &str) -> (i32, String) {
-    isthmus(&format!("{line} --socket {}/fra", site.root().display()), &[])
+    isthmus(&format!("{line} --site {}/fra", site.root().display()), &[])
 }
 
 #[tokio::test]
@@ -114,9 +114,9 @@ async fn commands_on_the_socket_and_requests_of_a_peer_are_audited_once() {
     let audit = Audit::of(&site);
     let uid = std::os::unix::fs::MetadataExt::uid(&site.root().metadata().unwrap());
     for (command, operation, target, error) in [
-        ("store user add ann --policy consoleAdmin", "AddUser", "user=ann&policy=consoleAdmin", None),
-        ("store user disable ann", "DisableUser", "user=ann", None),
-        ("suspend --peer none", "SuspendReplication", "peer=none", Some("NotFound")),
+        ("user add ann --policy consoleAdmin", "AddUser", "user=ann&policy=consoleAdmin", None),
+        ("user disable ann", "DisableUser", "user=ann", None),
+        ("peer suspend none", "SuspendReplication", "peer=none", Some("NotFound")),
     ] {
         let (code, text) = at_socket(&site, command);
         assert_eq!(code == 0, error.is_none(), "{text}");
@@ -124,8 +124,8 @@ async fn commands_on_the_socket_and_requests_of_a_peer_are_audited_once() {
             .only(json!({"origin": "socket", "uid": uid, "operation": operation, "target": target, "error": error}))
             .await;
     }
-    assert_eq!(at_socket(&site, "store user list").0, 0);
-    let (_, invitation) = at_endpoint(&site, "invite ams");
+    assert_eq!(at_socket(&site, "user list").0, 0);
+    let (_, invitation) = at_endpoint(&site, "peer invite ams");
     assert_eq!(audit.lines(&json!({"origin": "socket"})).len(), 3, "reads and relayed commands add no line");
 
     // The socket ignores unknown names, so they must not hide what a command does.
@@ -139,7 +139,7 @@ async fn commands_on_the_socket_and_requests_of_a_peer_are_audited_once() {
         (last_command(&invitation), "AcceptJoin", "site at 127.0.0.1"),
         ("replicate orders --to fra", "ReceiveBucket", "peer ams"),
     ] {
-        let (code, text) = isthmus(&format!("{command} --socket {}/ams", dir.path().display()), &[]);
+        let (code, text) = isthmus(&format!("{command} --site {}/ams", dir.path().display()), &[]);
         assert_eq!(code, 0, "{text}");
         let line = audit.only(json!({"operation": operation, "origin": origin, "status": 200})).await;
         assert!(line["changes"].to_string().contains("peer-ams.yaml"), "{line}");

@@ -21,39 +21,35 @@ async fn profiles_manage_two_sites_of_which_one_has_a_separate_replicator() {
         let [access_key, secret_key] = keys_of(site);
         let line = format!("profile add {name} --endpoint {}", site.endpoint);
         expect(isthmus(&line, &[profiles, access_key, secret_key]), 0, "DONE");
-        until("the site answers", async || run(&format!("status --profile {name}")).0 == 0).await;
+        until("the site answers", async || run(&format!("status --site {name}")).0 == 0).await;
     }
-    expect(run("leave ams --profile fra"), 0, "");
-    let invitation = expect(run("invite ams --profile fra"), 0, "INVITED");
-    let (_, joined) = run(&format!("{} --profile ams", last_command(&invitation)));
+    expect(run("peer remove ams --site fra"), 0, "");
+    let invitation = expect(run("peer invite ams --site fra"), 0, "INVITED");
+    let (_, joined) = isthmus(last_command(&invitation), &[profiles, ("ISTHMUS_SITE", "ams")]);
     assert!(joined.contains("JOINED"), "{joined}");
     create(&pair.ams.s3, "photos", "a+b&ü%41").await;
-    until("the bucket replicates", async || run("replicate photos --to fra --profile ams").0 == 0).await;
+    until("the bucket replicates", async || run("replicate photos --to fra --site ams").0 == 0).await;
     until_has(&pair.fra.s3, "photos", "a+b&ü%41", true).await;
-    expect(run("diff profile:fra profile:ams --bucket photos"), 0, "1 versions in A, 1 in B");
-    until("the object is explained", async || run("explain photos/a+b&ü%41 --profile ams").1.starts_with("THERE"))
+    expect(run("bucket diff photos profile:fra profile:ams"), 0, "1 versions in A, 1 in B");
+    until("the object is explained", async || run("object locate photos/a+b&ü%41 --site ams").1.starts_with("THERE"))
         .await;
 
     // The variable selects a site only if no option does.
-    let at_ams = [profiles, ("ISTHMUS_PROFILE", "ams")];
-    expect(isthmus("store user add ann --policy diagnostics", &at_ams), 0, "secret key");
-    expect(isthmus("store user show ann --profile fra", &at_ams), 64, "not found");
-    expect(
-        isthmus(&format!("store user show ann --socket {}", pair.path("fra", "").display()), &at_ams),
-        64,
-        "not found",
-    );
+    let at_ams = [profiles, ("ISTHMUS_SITE", "ams")];
+    expect(isthmus("user add ann --policy diagnostics", &at_ams), 0, "secret key");
+    expect(isthmus("user show ann --site fra", &at_ams), 64, "not found");
+    expect(isthmus(&format!("user show ann --site {}", pair.path("fra", "").display()), &at_ams), 64, "not found");
     for (line, code) in [
-        ("store user list", 0),
-        ("store user remove none", 64),
-        ("store explain-access ann admin:ServerInfo", 0),
-        ("store explain-access ann admin:CreateUser", 1),
-        ("store explain-access ann admin:CreateUser photos", 64),
-        ("store locks photos", 1),
-        ("conflicts -o json", 0),
-        ("release-deletes none", 64),
-        ("verify none", 64),
-        ("leave none", 64),
+        ("user list", 0),
+        ("user remove none", 64),
+        ("policy check ann admin:ServerInfo", 0),
+        ("policy check ann admin:CreateUser", 1),
+        ("policy check ann admin:CreateUser photos", 64),
+        ("bucket locks photos", 1),
+        ("rule conflicts -o json", 0),
+        ("rule release none", 64),
+        ("rule verify none", 64),
+        ("peer remove none", 64),
     ] {
         assert_eq!(isthmus(line, &at_ams), (code, pair.run("ams", line, code)), "{line}");
     }
@@ -64,25 +60,25 @@ async fn profiles_manage_two_sites_of_which_one_has_a_separate_replicator() {
     let [access_key, secret_key] = ["access_key", "secret_key"].map(|name| added["key"][name].as_str().unwrap());
     let as_ann = |line: &str| {
         let keys = [("AWS_ACCESS_KEY_ID", access_key), ("AWS_SECRET_ACCESS_KEY", secret_key)];
-        isthmus(&format!("{line} --endpoint {}", admin.endpoint), &keys)
+        isthmus(&format!("{line} --site {}", admin.endpoint), &keys)
     };
     until("errors are hidden", async || as_ann("status -o json").1.contains("need admin:InspectObjects")).await;
-    assert!(!run("status -o json --profile ams").1.contains("admin:InspectObjects"));
-    expect(as_ann("workers"), 64, "may not do admin:InspectObjects");
+    assert!(!run("status -o json --site ams").1.contains("admin:InspectObjects"));
+    expect(as_ann("status --workers"), 64, "may not do admin:InspectObjects");
 
     pair.ams.kill().await;
     until("the replicator is missed", async || admin.call("GET /status").await.1["code"] == "ReplicatorUnavailable")
         .await;
-    expect(run("lag --profile ams"), 2, "UNKNOWN  no replicator is connected");
-    expect(run("store user remove ann --profile ams"), 0, "DONE");
+    expect(run("rule lag --site ams"), 2, "UNKNOWN  no replicator is connected");
+    expect(run("user remove ann --site ams"), 0, "DONE");
 }
 
 #[tokio::test]
 async fn an_endpoint_with_tls_needs_its_ca() {
     let site = Site::with_photos("  s3_tls_dir: ../tls/fra\n").await;
-    expect(at_endpoint(&site, "store user list"), 2, "--endpoint-ca");
+    expect(at_endpoint(&site, "user list"), 2, "--endpoint-ca");
     let ca = site.root().join("tls/fra/ca.crt");
-    expect(at_endpoint(&site, &format!("store user list --endpoint-ca {}", ca.display())), 0, "admin");
+    expect(at_endpoint(&site, &format!("user list --endpoint-ca {}", ca.display())), 0, "admin");
 }
 
 #[test]
@@ -104,13 +100,17 @@ fn the_profile_file_is_private_and_no_message_shows_a_secret() {
     expect(run(&format!("{add} --replace")), 0, "saved");
     expect(run("profile list"), 0, "01    http://localhost  007");
     expect(run("profile remove 01"), 0, "removed");
-    expect(run("status --profile 01"), 64, "not found");
-    expect(run("status --profile 01 --socket none"), 64, "cannot be used with");
+    expect(run("status --site 01"), 64, "not found");
+    expect(run("status 01 --site none"), 64, "cannot be used with");
     expect(run("profile add fra --endpoint http://localhost"), 64, "ISTHMUS_SECRET_KEY");
-    for url in
-        ["localhost:9000", "http://localhost:90000", "http://localhost/photos", &format!("http://a:{SECRET}@localhost")]
-    {
-        expect(run(&format!("status --endpoint {url}")), 64, "invalid endpoint");
+    expect(run("status --site localhost:9000"), 64, "expected a profile, a directory or a URL");
+    for url in [
+        "ftp://localhost:9000",
+        "http://localhost:90000",
+        "http://localhost/photos",
+        &format!("http://a:{SECRET}@localhost"),
+    ] {
+        expect(run(&format!("status --site {url}")), 64, "invalid endpoint");
     }
     for text in [format!("fra:\n  secret_key: \"{SECRET}"), format!("fra: {{secret_key {SECRET}}}"), SECRET.into()] {
         fs::write(&file, &text).unwrap();

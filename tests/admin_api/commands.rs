@@ -23,7 +23,7 @@ async fn one_option_selects_a_profile_a_directory_or_an_endpoint() {
         assert_contains(&run(&site, &format!("-s {selected} user ls --json"), 0), &["\"admin\""]);
     }
     until("the site is healthy", async || at_endpoint(&site, "status").0 == 0).await;
-    for line in ["status fra", "--socket fra status", "status --config fra/site.yaml", "policy show readonly"] {
+    for line in ["status fra", "--site fra status", "status --site fra/site.yaml", "policy show readonly"] {
         run(&site, line, 0);
     }
 

@@ -7,7 +7,7 @@ async fn another_file_removes_nobody_and_a_key_without_a_secret_never_works() {
     let import = |content: Json| {
         let file = site.root().join("import.json");
         fs::write(&file, content.to_string()).unwrap();
-        isthmus(&format!("store user import {} --from ams --socket {}/fra", file.display(), site.root().display()), &[])
+        isthmus(&format!("user import {} --from ams --site {}/fra", file.display(), site.root().display()), &[])
     };
     let export = |key: Json| json!({"users": {"ann": {"policies": ["diagnostics"], "keys": [key]}}});
     let status = async |secret: &str| site.admin().with_keys("ann", secret, None).call("GET /store").await.0;

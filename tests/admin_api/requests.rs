@@ -47,5 +47,5 @@ async fn a_disabled_admin_api_leaves_only_the_socket() {
         let (status, error) = send(site.admin().signed("s3", "GET", path, "", SignatureLocation::Headers)).await;
         assert!(status == 403 && error.contains("AdminApiDisabled"), "{path}: {error}");
     }
-    assert_eq!(isthmus(&format!("store user list --socket {}", site.root().display()), &[]).0, 0);
+    assert_eq!(isthmus(&format!("user list --site {}", site.root().display()), &[]).0, 0);
 }

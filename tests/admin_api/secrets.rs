@@ -15,7 +15,7 @@ async fn traced(name: &str) -> Site {
     let mut site = Site::serve(dir.path(), &["fra", "--name", name, "--listen", "127.0.0.1:0", "--bucket", name]).await;
     site.kill().await;
     harness::rewrite(&dir.path().join("fra/site.yaml"), "\nstore:\n", "\nstore:\n  audit_dir: audit\n");
-    site.processes[0] = harness::Process::new(dir.path(), &["site", "--config", "fra/site.yaml"]);
+    site.processes[0] = harness::Process::new(dir.path(), &["serve", "--config", "fra/site.yaml"]);
     site.set("ISTHMUS_LOG", LEVEL);
     site.clear_log();
     crate::harness::servers::until("the site runs", async || {
@@ -23,7 +23,7 @@ async fn traced(name: &str) -> Site {
         if !site.is_running() {
             site.spawn();
         }
-        isthmus(&format!("store user list --socket {}/fra", dir.path().display()), &[]).0 == 0
+        isthmus(&format!("user list --site {}/fra", dir.path().display()), &[]).0 == 0
     })
     .await;
     site.alone_in(dir)
@@ -57,11 +57,11 @@ async fn accounts_joining_sessions_and_the_console_log_no_secret() {
     let (fra, ams) = tokio::join!(traced("fra"), traced("ams"));
     let user = fra.user("consoleAdmin").await;
     let (_, by_api) = user.call(r#"POST /accounts {"add_key":{"user":"consoleAdmin","key":{}}}"#).await;
-    run(fra.root(), "store user add ann", &[]);
-    run(fra.root(), &format!("store user add bob --endpoint {}", user.endpoint), &keys_of(&fra));
+    run(fra.root(), "user add ann", &[]);
+    run(fra.root(), &format!("user add bob --site {}", user.endpoint), &keys_of(&fra));
 
     let (_, invited) = user.call("POST /invite?site=ams").await;
-    let invitation = run(fra.root(), "invite ams", &[]);
+    let invitation = run(fra.root(), "peer invite ams", &[]);
     let join = last_command(&invitation);
     run(ams.root(), join, &[]);
     assert!(ams.audit_log().contains(r#""operation":"JoinSite","target":"peer=fra""#));

@@ -90,7 +90,7 @@ async fn verified(site: &Site) -> u64 {
 }
 
 async fn verified_as(site: &Site, verdict: &str, code: i32) -> u64 {
-    let said = ended(&site.cli(&["verify", BUCKET, "-o", "json"]).await, code);
+    let said = ended(&site.cli(&["rule", "verify", BUCKET, "-o", "json"]).await, code);
     let report: serde_json::Value = serde_json::from_str(&said).expect("JSON");
     assert_eq!(report["links"][0]["verdict"], verdict, "{said}");
     report["links"][0]["excluded"].as_u64().expect("a count")
@@ -123,7 +123,7 @@ async fn objects_that_both_sites_had_before_versioning_survive_and_are_listed_as
     for key in ["newer-at-ams", "newer-at-fra"] {
         assert_eq!(contents(&ams, key).await, ["newer", "older"], "{key}");
         assert_eq!(contents(&fra, key).await.len(), 1, "one-way replication changes nothing at the source");
-        let explained = ended(&fra.cli(&["explain", &format!("{BUCKET}/{key}"), "-o", "json"]).await, 0);
+        let explained = ended(&fra.cli(&["object", "locate", &format!("{BUCKET}/{key}"), "-o", "json"]).await, 0);
         assert!(explained.contains("\"there\""), "{explained}");
     }
     assert_eq!(verified_as(&fra, "different", 1).await, 0);
@@ -131,7 +131,7 @@ async fn objects_that_both_sites_had_before_versioning_survive_and_are_listed_as
     fleet.reshape(Shape::mesh(0..2)).await;
     fleet.drained(TIMEOUT).await;
     for site in [&fra, &ams] {
-        let conflicts = ended(&site.cli(&["conflicts"]).await, 0);
+        let conflicts = ended(&site.cli(&["rule", "conflicts"]).await, 0);
         for key in ["newer-at-ams", "newer-at-fra"] {
             assert_eq!(versions(site, key).await, versions(&ams, key).await);
             assert_eq!(contents(site, key).await, ["newer", "older"]);
@@ -194,16 +194,16 @@ async fn the_receiving_buckets_defaults_protect_replicas_by_every_path_and_the_s
     are_protected().await;
 
     // ams loses its drives, and is resynced after its defaults are set again.
-    ended(&fra.cli(&["suspend", "--rule", BUCKET]).await, 0);
+    ended(&fra.cli(&["rule", "suspend", BUCKET]).await, 0);
     ams.kill().await;
     std::fs::remove_dir_all(ams.dir.join("drives")).expect("remove the drives");
     ams.start_with("--new-store").await;
     enable_versioning(&ams).await;
     enable_lock(&ams, true).await;
     enable_encryption(&ams).await;
-    ended(&fra.cli(&["resume", "--rule", BUCKET]).await, 0);
+    ended(&fra.cli(&["rule", "resume", BUCKET]).await, 0);
     wait::until_within("the resync ends", TIMEOUT, async || {
-        fra.cli(&["verify", BUCKET, "--repair"]).await.status.success()
+        fra.cli(&["rule", "verify", BUCKET, "--repair"]).await.status.success()
     })
     .await;
     are_protected().await;
@@ -251,7 +251,7 @@ async fn removing_a_delete_marker_replicates_and_permanent_deletes_of_data_are_c
         assert!(head(site, key).await.is_some(), "{key} at {}", site.name);
     }
     assert_eq!((versions(fra, "unwanted").await.len(), versions(ams, "unwanted").await.len()), (0, 2));
-    let said = ended(&fra.cli(&["verify", BUCKET]).await, 0);
+    let said = ended(&fra.cli(&["rule", "verify", BUCKET]).await, 0);
     assert!(
         said.starts_with("WITHHELD") && said.contains("2 versions differ because the rule excludes them"),
         "{said}"

@@ -1,15 +1,15 @@
-//! How `--help` lists the commands, and the earlier names of renamed commands.
+//! How `--help` lists the commands, and what other spellings do.
 use super::{isthmus, stderr};
 
 #[test]
-fn help_lists_each_visible_command_once_under_a_heading() {
+fn help_lists_each_command_once_under_a_heading() {
     let dir = tempfile::tempdir().expect("create a directory");
     let cli = isthmus_cli::command();
     let help = String::from_utf8(isthmus(dir.path(), &["--help"]).stdout).expect("UTF-8");
     assert!(help.contains("\nManage access:\n  user ") && help.contains("-s, --site"), "{help}");
     for command in cli.get_subcommands() {
         let listed = help.matches(&format!("\n  {} ", command.get_name())).count();
-        assert_eq!(listed, usize::from(!command.is_hide_set()), "{}:\n{help}", command.get_name());
+        assert_eq!(listed, 1, "{}:\n{help}", command.get_name());
     }
     cli.debug_assert();
 }
@@ -35,26 +35,33 @@ fn a_wrong_guess_creates_nothing_and_gets_a_hint() {
 }
 
 #[test]
-fn renamed_commands_work_under_both_names() {
+fn synonyms_and_global_options_run_the_same_command() {
     let dir = tempfile::tempdir().expect("create a directory");
     let run = |command: &str| isthmus(dir.path(), &command.split(' ').collect::<Vec<_>>());
-    for (old, new, code) in [
-        ("metrics --dir .", "metrics-reference --dir .", 0),
-        ("release photos", "release-deletes photos", 2),
-        ("store heal", "store heal-status", 2),
-        ("failover --dry-run --peer ams", "failover-plan --peer ams", 2),
+    for (documented, guessed, code) in [
         ("--version", "version", 0),
-        ("failover --peer ams --hand-over", "failover hand-over ams", 2),
-        ("drill run --peer ams", "failover drill run ams", 2),
-        ("suspend --rule photos", "rule suspend photos", 2),
-        ("verify --rule photos", "rule verify photos", 2),
-        ("store user list --socket ./none", "-s ./none user -ojson ls", 2),
-        ("workers --json", "--json status --workers", 2),
-        ("diff ./a ./a --bucket photos", "bucket diff photos ./a ./a", 2),
+        ("rule suspend photos", "rule pause photos", 2),
+        ("user list --site ./none", "-s ./none user -ojson ls", 2),
+        ("status --workers --output json", "--json status --workers", 2),
     ] {
-        let output = run(old);
-        assert_eq!(output.status.code(), Some(code), "{old}: {}", stderr(&output));
-        assert_eq!(run(new), output, "{new}");
+        let output = run(documented);
+        assert_eq!(output.status.code(), Some(code), "{documented}: {}", stderr(&output));
+        assert_eq!(run(guessed), output, "{guessed}");
     }
-    assert_eq!(run("failover --peer ams").status.code(), Some(64), "it must not seem to have failed over");
+}
+
+#[test]
+fn a_removed_spelling_is_refused() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    for line in [
+        "failover --peer ams --hand-over",
+        "failover switch --peer ams",
+        "status --socket ./none",
+        "store user list",
+        "store run --config store.yaml",
+        "verify photos",
+    ] {
+        let output = isthmus(dir.path(), &Vec::from_iter(line.split(' ')));
+        assert!(output.status.code() == Some(64) && stderr(&output).contains("Usage:"), "{line}: {output:?}");
+    }
 }

@@ -37,11 +37,11 @@ async fn text_shows_totals_causes_and_the_worst_links_and_other_formats_show_all
     let routes = axum::Router::new().route("/status", get(|| async { axum::Json(report()) }));
     tokio::spawn(async { axum::serve(listener, routes).await });
     let commands =
-        [("status", 1), ("lag", 1), ("backlog", 1), ("explain --peer ams", 1), ("failover-plan --peer ams", 2)];
+        [("status", 1), ("rule lag", 1), ("rule backlog", 1), ("peer explain ams", 1), ("failover plan ams", 2)];
     for (command, code) in commands {
         let run = async |format: &str| {
             let mut isthmus = async_command();
-            isthmus.args(command.split(' ')).args(["-o", format, "--socket"]).arg(&socket);
+            isthmus.args(command.split(' ')).args(["-o", format, "--site"]).arg(&socket);
             ended(&isthmus.output().await.expect("run the command"), code)
         };
         let text = run("table").await;

@@ -17,9 +17,7 @@ async fn run(others: StatusCode, command: &str) -> String {
         .route("/migrations/coverage", get("[]"))
         .fallback(move || async move { (others, "no answer") });
     tokio::spawn(async { axum::serve(listener, routes).await });
-    text(
-        &async_command().args(command.split(' ')).arg("--socket").arg(&socket).output().await.expect("run the command"),
-    )
+    text(&async_command().args(command.split(' ')).arg("--site").arg(&socket).output().await.expect("run the command"))
 }
 
 #[tokio::test]

@@ -116,22 +116,22 @@ fn reports_escape_text_and_json_and_yaml_keep_it() {
     serve(&dir.path().join("other.sock"), "b");
     for command in [
         "status",
-        "lag",
-        "backlog",
-        "backlog --failed",
-        "backlog --deletes",
-        "conflicts",
-        "explain photos/key",
-        "explain --peer ams",
-        "suspend --peer ams",
-        "verify photos",
-        "diff admin.sock other.sock --bucket photos",
-        "drill report",
-        "failover-plan --peer ams",
-        "store heal-status",
-        "store consumers",
-        "store locks photos",
-        "store lost",
+        "rule lag",
+        "rule backlog",
+        "rule backlog --failed",
+        "rule backlog --deletes",
+        "rule conflicts",
+        "object locate photos/key",
+        "peer explain ams",
+        "peer suspend ams",
+        "rule verify photos",
+        "bucket diff photos admin.sock other.sock",
+        "failover drill report",
+        "failover plan ams",
+        "storage status",
+        "bucket consumers",
+        "bucket locks photos",
+        "storage lost",
     ] {
         let run = |format| run_checked(dir.path(), &command.split(' ').chain(["-o", format]).collect::<Vec<_>>());
         let table = run("wide");
@@ -141,7 +141,7 @@ fn reports_escape_text_and_json_and_yaml_keep_it() {
         let yaml: Value = serde_saphyr::from_str(&run("yaml")).expect(command);
         assert!(contains_text(&yaml), "{command}: {yaml}");
     }
-    run_checked(dir.path(), &["drill", "report", "--markdown"]);
+    run_checked(dir.path(), &["failover", "drill", "report", "--markdown"]);
 }
 
 #[test]
@@ -149,16 +149,16 @@ fn errors_escape_text() {
     let dir = tempfile::tempdir().expect("create a directory");
     serve(&dir.path().join("admin.sock"), "a");
     for args in [
-        &["retry", "--all"][..],
-        &["leave", "ams"],
-        &["invite", "ams"],
+        &["rule", "retry", "--all"][..],
+        &["peer", "remove", "ams"],
+        &["peer", "invite", "ams"],
         &["replicate", "photos", "--to", "ams"],
-        &["store", "lifecycle", "photos"],
-        &["store", "user", "list"],
-        &["explain", TEXT],
+        &["bucket", "lifecycle", "photos"],
+        &["user", "list"],
+        &["object", "locate", TEXT],
         &["status", TEXT],
         &["check", TEXT],
-        &["store", "run", "--config", TEXT],
+        &["serve", "--only", "store", "--config", TEXT],
         &["demo", "--from", TEXT],
     ] {
         run_checked(dir.path(), args);

@@ -50,7 +50,7 @@ export class Site {
   async start() {
     const options = this.process ? [] : ["--listen", "127.0.0.1:0"];
     const env = { ...process.env, ISTHMUS_SECRET_KEY: SECRET };
-    this.process = spawn(ISTHMUS, ["site", this.name, ...options], { cwd: scratch, env });
+    this.process = spawn(ISTHMUS, ["serve", this.name, ...options], { cwd: scratch, env });
     this.exit = once(this.process, "exit");
     let printed = "";
     this.process.stdout.on("data", (text) => (printed += text));

@@ -37,7 +37,7 @@ fn configuration(node: usize, ports: &[[u16; 3]]) -> Json {
 /// Runs a command against a node, and returns whether it ends with `code` and prints `expected`.
 fn answers(node: &Process, args: &[&str], code: i32, expected: &str) -> bool {
     let mut command = crate::harness::command();
-    let output = command.arg("store").args(args).arg("--config").arg(node.config()).output().unwrap();
+    let output = command.arg("storage").args(args).arg("--site").arg(node.config()).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     println!("{args:?}: {}\n{text}", output.status);
     output.status.code() == Some(code) && text.contains(expected)

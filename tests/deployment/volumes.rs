@@ -136,7 +136,7 @@ async fn a_store_that_lost_all_volumes_never_reports_an_object_as_missing() {
     sites.until_healthy_with(5).await;
     sites.a.until("a missing key is reported again", async || sites.read("absent").await == 404).await;
     let mut list = crate::harness::command();
-    let users = list.args(["store", "user", "list"]).current_dir(&sites.a.dir).output().unwrap();
+    let users = list.args(["user", "list"]).current_dir(&sites.a.dir).output().unwrap();
     assert!(String::from_utf8_lossy(&users.stdout).contains("airflow"), "the StoreUser is back: {users:?}");
 }
 
@@ -216,10 +216,10 @@ async fn a_store_whose_drives_arrive_late_does_not_wait_for_the_replicator() {
 async fn a_separate_store_changes_pools_through_its_replicator_and_its_endpoint() {
     let sites = Sites::start(IN_POD).await;
     let (dir, file) = (sites.a.dir.clone(), sites.store().config());
-    let endpoint = format!("--endpoint http://{}", isthmus_config::store(&file).unwrap().store.s3_listen);
+    let endpoint = format!("--site http://{}", isthmus_config::store(&file).unwrap().store.s3_listen);
     let pool = async |line: &str, expected: &str| {
         let mut command = crate::harness::async_command();
-        command.args(["store", "pool"]).args(line.split(' ')).current_dir(&dir).kill_on_drop(true);
+        command.args(["storage", "pool"]).args(line.split(' ')).current_dir(&dir).kill_on_drop(true);
         command.envs([("ISTHMUS_ACCESS_KEY", "demo"), ("ISTHMUS_SECRET_KEY", SECRET)]);
         let output = tokio::time::timeout(DEADLINE, command.output()).await.expect(line).unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 /// Longer than anything here takes on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// What every live drill here is asked for by.
-const LIVE: [&str; 9] = ["run", "--peer", "ams", "--scope", "live", "--rule", "orders-a", "--confirm", "orders-a"];
+const LIVE: [&str; 8] = ["run", "ams", "--scope", "live", "--rule", "orders-a", "--confirm", "orders-a"];
 
 /// What every rule of a fleet says, and what more is written before.
 const OBJECTIVE: &str = "  recoveryPointObjective";
@@ -69,7 +69,7 @@ async fn nothing_is_left(fleet: &Fleet, word: &str) {
 }
 
 async fn verified_equal(site: &Site) {
-    harness::ended(&site.cli(&["verify", "orders-a"]).await, 0);
+    harness::ended(&site.cli(&["rule", "verify", "orders-a"]).await, 0);
 }
 
 /// Users of a rule: writes without a pause until told to stop; when each was acked, by its version id.
@@ -204,7 +204,7 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     let fleet = sites_where("  brake: {minVersions: 10}\n").await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     let refused = async |args: &[&str], code: i32, why: &str| {
-        let (said_code, text) = ended(fra, &[&["run", "--peer", "ams"], args].concat()).await;
+        let (said_code, text) = ended(fra, &[&["run", "ams"], args].concat()).await;
         assert!(said_code == code && text.contains(why), "{code} {why}: {said_code} {text}");
     };
     let live = ["--scope", "live"];
@@ -214,12 +214,9 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     refused(&[&live[..], &["--rule", "orders-a", "--confirm", "orders-b"]].concat(), 64, "orders-a").await;
     refused(&["--rule", "orders-a"], 64, "--scope live").await;
     refused(&of("nope"), 1, "rule nope is not active").await;
-    harness::ended(&fra.cli(&["suspend", "--rule", "orders-b"]).await, 0);
+    harness::ended(&fra.cli(&["rule", "suspend", "orders-b"]).await, 0);
     until_within("it is suspended", TIMEOUT, async || {
-        ended(fra, &[&["run", "--peer", "ams"], &of("orders-b")[..]].concat())
-            .await
-            .1
-            .contains("is suspended by isthmus")
+        ended(fra, &[&["run", "ams"], &of("orders-b")[..]].concat()).await.1.contains("is suspended by isthmus")
     })
     .await;
     refused(&of("orders-a"), 1, "the brake of rule orders-a engages at 10 deletes").await;
@@ -227,8 +224,7 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     rewrite_rule(fra, "a", BRAKE, OBJECTIVE);
     rewrite_rule(ams, "a", OBJECTIVE, BRAKE);
     until_within("the brake there is too quick", TIMEOUT, async || {
-        let (code, text) =
-            ended(fra, &[&["run", "--peer", "ams", "--duration", "1s"], &of("orders-a")[..]].concat()).await;
+        let (code, text) = ended(fra, &[&["run", "ams", "--duration", "1s"], &of("orders-a")[..]].concat()).await;
         code == 1 && text.contains("prepare: the peer rejected the request: the brake of rule orders-a")
     })
     .await;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn drill(site: &Site, args: &[&str]) -> Command {
-    site.command(&[&["drill"], args].concat())
+    site.command(&[&["failover", "drill"], args].concat())
 }
 
 /// Runs a drill command, and returns its exit code and output.
@@ -92,7 +92,7 @@ async fn a_partition_is_measured_as_an_onlooker_sees_it_and_leaves_nothing() {
     // With some distance, something is under way when it is cut; what is on the wire by then may still land.
     fleet.proxies.iter().for_each(|proxy| proxy.set(Fault::Delay(Duration::from_millis(100))));
     let load = ["--writes-per-second", "30", "--object-bytes", "512"];
-    let run = drill(fra, &[&["run", "--peer", "ams", "--duration", "8s", "-o", "json"], &load[..]].concat());
+    let run = drill(fra, &[&["run", "ams", "--duration", "8s", "-o", "json"], &load[..]].concat());
     let running = tokio::spawn(async move { { run }.output().await.expect("run isthmus") });
     until("the canary is cut", async || is_at(fra, "hold").await).await;
     let bucket = canaries(fra).await.pop().expect("there is a canary");
@@ -149,7 +149,7 @@ async fn a_cut_in_one_direction_stops_that_one_and_lets_the_other_go_on() {
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     for (direction, from, to) in [("outbound", fra, ams), ("inbound", ams, fra)] {
-        let run = drill(fra, &["run", "--peer", "ams", "--direction", direction, "--duration", "6s", "-o", "json"]);
+        let run = drill(fra, &["run", "ams", "--direction", direction, "--duration", "6s", "-o", "json"]);
         let running = tokio::spawn(async move { { run }.output().await.expect("run isthmus") });
         until("the canary is cut", async || is_at(fra, "hold").await).await;
         let bucket = canaries(fra).await.pop().expect("there is a canary");
@@ -180,7 +180,7 @@ async fn the_site_is_lost_and_switched_over_and_back_and_the_reports_outlive_the
     let fra = &fleet.sites[0];
     let first = "trend: no earlier report";
     for (kind, trend) in [("switchover", first), ("site-loss", first), ("switchover", "trend: RTO ")] {
-        let (code, text) = ended(fra, &["run", "--peer", "ams", "--type", kind, "--duration", "2s"]).await;
+        let (code, text) = ended(fra, &["run", "ams", "--type", kind, "--duration", "2s"]).await;
         println!("{text}");
         assert!(code == 0 && text.starts_with(&format!("PASS  {kind} fra -> ams")), "{text}");
         assert!(text.contains("rejected by the write fence"), "{text}");
@@ -214,16 +214,16 @@ async fn a_drill_is_refused_with_its_reason_and_touches_nothing() {
         let (said_code, text) = ended(fra, &[&["run"], args].concat()).await;
         assert!(said_code == code && text.contains(why), "{code} {why}: {said_code} {text}");
     };
-    refused(&["--peer", "nyc"], 64, "peer nyc not found; available: ams").await;
-    let one_way = ["--peer", "ams", "--type", "site-loss", "--direction", "inbound"];
+    refused(&["nyc"], 64, "peer nyc not found; available: ams").await;
+    let one_way = ["ams", "--type", "site-loss", "--direction", "inbound"];
     refused(&one_way, 64, "only a partition drill has a direction").await;
-    refused(&["--peer", "ams", "--duration", "30"], 64, "30s").await;
-    refused(&["--peer", "ams", "--duration", "1h", "--deadline", "30m"], 64, "shorter than its deadline").await;
+    refused(&["ams", "--duration", "30"], 64, "30s").await;
+    refused(&["ams", "--duration", "1h", "--deadline", "30m"], 64, "shorter than its deadline").await;
 
-    let mut first: Child = drill(fra, &["run", "--peer", "ams", "--duration", "5s"]).spawn().expect("run isthmus");
+    let mut first: Child = drill(fra, &["run", "ams", "--duration", "5s"]).spawn().expect("run isthmus");
     until("a drill runs", async || is_at(fra, "baseline").await).await;
-    refused(&["--peer", "ams"], 1, "is already running").await;
-    let there = ended(ams, &["run", "--peer", "fra"]).await;
+    refused(&["ams"], 1, "is already running").await;
+    let there = ended(ams, &["run", "fra"]).await;
     assert!(there.0 == 1 && there.1.contains("is still running"), "{there:?}");
     let (code, text) = ended(fra, &["abort"]).await;
     assert!(code == 0 && text.contains("aborting drill"), "{text}");
@@ -232,13 +232,13 @@ async fn a_drill_is_refused_with_its_reason_and_touches_nothing() {
 
     rewrite(ams, "fra", "    drills: Enabled\n", "");
     until("the grant is gone", async || {
-        let (code, text) = ended(fra, &["run", "--peer", "ams", "--duration", "1s", "--deadline", "2s"]).await;
+        let (code, text) = ended(fra, &["run", "ams", "--duration", "1s", "--deadline", "2s"]).await;
         code == 1 && text.contains("isthmus peer allow fra drills")
     })
     .await;
     fleet.proxies.iter().for_each(|proxy| proxy.set(Fault::Cut));
     until("the peer is down", async || fra.status().await.is_ok_and(|r| r.peers.iter().all(|p| !p.is_up))).await;
-    refused(&["--peer", "ams"], 1, "peer ams is down").await;
+    refused(&["ams"], 1, "peer ams is down").await;
     fleet.heal();
     nothing_is_left(&fleet, "refused").await;
 }
@@ -248,7 +248,7 @@ async fn a_dry_run_counts_what_is_not_at_the_peer_now_and_says_what_to_do() {
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     let dry_run = async |code: i32, what: &str| {
-        let output = fra.cli(&["failover", "--dry-run", "--peer", "ams"]).await;
+        let output = fra.cli(&["failover", "plan", "ams"]).await;
         output.status.code() == Some(code) && harness::text(&output).contains(what)
     };
     assert!(dry_run(0, "NOTHING  would be lost now").await);
@@ -267,7 +267,7 @@ async fn a_drill_whose_site_dies_is_listed_as_failed_and_removed_long_before_its
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     for waits_for_peer in [false, true] {
-        let args = ["run", "--peer", "ams", "--duration", "10m", "--deadline", "30m"];
+        let args = ["run", "ams", "--duration", "10m", "--deadline", "30m"];
         let running = drill(fra, &args).spawn().expect("run isthmus");
         until("hold", async || is_at(fra, "hold").await).await;
         let id = shown(fra).await.expect("a report")["id"].take();
@@ -291,7 +291,7 @@ async fn a_drill_whose_site_dies_is_listed_as_failed_and_removed_long_before_its
 /// Starts a drill at `fra` and kills that site once the step is under way.
 async fn killed_at(fleet: &Fleet, step: &str, comes_back: bool) {
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
-    let args = ["run", "--peer", "ams", "--duration", "4s", "--deadline", "14s"];
+    let args = ["run", "ams", "--duration", "4s", "--deadline", "14s"];
     // A slow line makes every step long enough to be seen.
     fleet.proxies.iter().for_each(|proxy| proxy.set(Fault::Delay(Duration::from_millis(150))));
     let mut running = drill(fra, &args).spawn().expect("run isthmus");
@@ -333,7 +333,7 @@ async fn whoever_dies_at_whatever_step_nothing_is_left_behind_the_deadline() {
     killed_at(&fleet, "clean_up", false).await;
     let [fra, ams]: &[Arc<Site>; 2] = fleet.sites[..].try_into().expect("two sites");
     // And the peer: the drill fails, and its canary goes when it is back.
-    let args = ["run", "--peer", "ams", "--duration", "3s", "--deadline", "12s"];
+    let args = ["run", "ams", "--duration", "3s", "--deadline", "12s"];
     let running = drill(fra, &args).spawn().expect("run isthmus");
     until("hold", async || is_at(fra, "hold").await).await;
     ams.kill().await;
@@ -344,7 +344,7 @@ async fn whoever_dies_at_whatever_step_nothing_is_left_behind_the_deadline() {
     let mut last = (1, "has not been cleaned up yet".to_owned());
     until("both sites forget the canary", async || {
         if last.1.contains("has not been cleaned up yet") {
-            last = ended(fra, &["run", "--peer", "ams", "--duration", "1s"]).await;
+            last = ended(fra, &["run", "ams", "--duration", "1s"]).await;
         }
         !last.1.contains("has not been cleaned up yet")
     })

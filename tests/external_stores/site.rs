@@ -81,22 +81,22 @@ async fn replicates_and_passes_drills(store: &Endpoint, options: &str) {
 
     let status = pair.fra.until_succeeds("status").await;
     assert!(status.contains("STORE  external") && status.contains("SCANS"), "{status}");
-    pair.fra.until_succeeds("lag").await;
-    pair.fra.until_succeeds("workers").await;
-    for (command, code) in [("store heal-status", 2), ("store usage", 2), ("store lost", 2), ("store user list", 64)] {
+    pair.fra.until_succeeds("rule lag").await;
+    pair.fra.until_succeeds("status --workers").await;
+    for (command, code) in [("storage status", 2), ("bucket list", 2), ("storage lost", 2), ("user list", 64)] {
         assert!(pair.fra.run(command, code).await.contains("tools"), "{command}");
     }
     assert!(pair.fra.page("/").await.contains("External buckets"));
 
-    let drill = "drill run --duration 1s --writes-per-second 4 --delete-percent 40 --type site-loss";
-    let live = format!("{drill} --peer ams --scope live --rule {bucket}-to-ams --confirm {bucket}-to-ams");
+    let drill = "failover drill run --duration 1s --writes-per-second 4 --delete-percent 40 --type site-loss";
+    let live = format!("{drill} ams --scope live --rule {bucket}-to-ams --confirm {bucket}-to-ams");
     assert!(pair.fra.run(&live, 1).await.contains("cannot be blocked"));
-    pair.fra.run(&format!("{drill} --peer ams"), 0).await;
-    pair.ams.run(&format!("{drill} --peer fra"), 0).await;
+    pair.fra.run(&format!("{drill} ams"), 0).await;
+    pair.ams.run(&format!("{drill} fra"), 0).await;
     // A switch cannot throttle the writes to an external store, so the link must keep up with them on a busy machine.
-    let switchover = "drill run --type switchover --duration 1s --writes-per-second 2";
+    let switchover = "failover drill run --type switchover --duration 1s --writes-per-second 2";
     for (site, peer) in [(&pair.fra, "ams"), (&pair.ams, "fra")] {
-        let text = site.run(&format!("{switchover} --peer {peer}"), 0).await;
+        let text = site.run(&format!("{switchover} {peer}"), 0).await;
         assert!(text.contains("PASS"), "{text}");
     }
 }
@@ -141,12 +141,12 @@ async fn locks_arrive(pair: &Pair, bucket: &str) {
 }
 
 async fn concurrent_writes_converge(pair: &Pair, bucket: &str) {
-    pair.ams.run("suspend --peer fra", 0).await;
+    pair.ams.run("peer suspend fra", 0).await;
     put(&pair.ams.s3, bucket, "contested", "older").await;
     // Some stores list times in whole seconds.
     tokio::time::sleep(Duration::from_millis(1100)).await;
     put(&pair.fra.s3, bucket, "contested", "newer").await;
-    pair.ams.run("resume --peer fra", 0).await;
+    pair.ams.run("peer resume fra", 0).await;
     pair.verify(bucket).await;
     pair.fra.until_reads(bucket, "contested", Some("newer")).await;
     assert_eq!(get(&pair.ams.s3, bucket, "contested").await.as_deref(), Some("newer"));
@@ -177,7 +177,7 @@ async fn survives_kills(store: &Endpoint, options: &str) {
         let restart = async {
             tokio::time::sleep(Duration::from_millis(round * 37 % 200)).await;
             pair.fra.kill().await;
-            pair.fra.start_with("site fra").await;
+            pair.fra.start_with("serve fra").await;
         };
         tokio::join!(write_some(), restart);
     }
@@ -190,12 +190,12 @@ async fn survives_kills(store: &Endpoint, options: &str) {
     pair.ams.kill().await;
     fs::remove_dir_all(pair.ams.dir.join("drive")).unwrap();
     pair.ams.edit("site.yaml", "buckets: []", &format!("buckets: [{{name: {bucket}, versioning: true}}]"));
-    pair.ams.start_with("site ams --new-store").await;
+    pair.ams.start_with("serve ams --new-store").await;
     pair.assert_same(bucket).await;
     assert_eq!(read(&pair.ams.s3, bucket).await, before);
 
     pair.fra.lose_journal().await;
-    pair.fra.start_with("site fra").await;
+    pair.fra.start_with("serve fra").await;
     pair.fra.until_exits("status", 1, "CatalogRebuilt").await;
     pair.verify(bucket).await;
     pair.fra.until_succeeds("status").await;
@@ -217,14 +217,14 @@ async fn two_replicators_on_postgres_share_the_links_of_an_external_store() {
     let journal = format!("journal: {{postgres: {{url_file: {:?}, tls: \"off\"}}}}", database.url_file());
     pair.fra.kill().await;
     pair.fra.edit("replicator.yaml", "journal: journal.sqlite", &journal);
-    pair.fra.start_with("site fra").await;
+    pair.fra.start_with("serve fra").await;
     let buckets = [pair.replicate(false).await, pair.replicate(false).await];
 
     let second = Site::on_store("fra", &minio.endpoint).await;
     let shared = format!("rules_dir: {:?}\nrefs_dir: {:?}", pair.fra.dir.join("rules"), pair.fra.dir.join("refs"));
     let ports = "peer_listen: \"127.0.0.1:0\"\nadmin_listen: \"127.0.0.1:0\"";
     second.write("replicator.yaml", &format!("{journal}\n{shared}\n{ports}\n"));
-    second.start_with("replicator --config fra/replicator.yaml").await;
+    second.start_with("serve --only replicator --config fra/replicator.yaml").await;
     for process in [&second, &pair.fra] {
         process
             .until_status("one link", |site| site.links.iter().filter(|link| link.state == "live").count() == 1)

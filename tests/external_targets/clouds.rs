@@ -111,9 +111,9 @@ async fn follows_every_change(fra: &Site, read: impl AsyncFn(&str) -> Option<Byt
     purge(&here, "orders", "purged", &first[2]).await;
     let parts = put_parts(&here, "orders", "parts", &[5 << 20, 10]).await;
     compare().await;
-    let (_, explained) = fra.try_run("bucket explain orders/overwritten").await;
+    let (_, explained) = fra.try_run("object locate orders/overwritten").await;
     assert!(explained.contains("holds only current objects"), "{explained}");
-    let explained = fra.run("bucket explain orders/deleted", 0).await;
+    let explained = fra.run("object locate orders/deleted", 0).await;
     assert!(!explained.contains("no rule sends"), "{explained}");
 
     purge(&here, "orders", "overwritten", &second).await;

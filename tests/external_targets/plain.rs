@@ -193,7 +193,7 @@ async fn what_is_lost_there_is_found_and_sent_again_in_its_place() {
     purge(&pair.there, "orders", "a", of("a")[1]).await;
     purge(&pair.there, "orders", "large", of("large")[0]).await;
     assert_ne!(read(&pair.there, "orders").await, before);
-    let verify = async |repair: &[&str]| pair.fra.cli(&[&["verify", "to-ams"], repair].concat()).await;
+    let verify = async |repair: &[&str]| pair.fra.cli(&[&["rule", "verify", "to-ams"], repair].concat()).await;
     let found = verify(&[]).await;
     assert_eq!(found.status.code(), Some(1), "{}", String::from_utf8_lossy(&found.stdout));
     let repaired = verify(&["--repair"]).await;

@@ -146,5 +146,5 @@ async fn hidden_versions_are_compared_and_purged(fra: &Site, there: &aws_sdk_s3:
 
 /// `isthmus rule verify` finds no difference, or leaves none.
 async fn verify(fra: &Site, more: &[&str]) {
-    crate::harness::ended(&fra.cli(&[&["verify", "to-real"], more].concat()).await, 0);
+    crate::harness::ended(&fra.cli(&[&["rule", "verify", "to-real"], more].concat()).await, 0);
 }

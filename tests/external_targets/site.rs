@@ -42,7 +42,7 @@ impl Site {
             "store:\n  drives: [drives/0]\n  s3_listen: \"127.0.0.1:{port}\"\n  users:\n    - {{access_key: {ACCESS_KEY}, secret_key_file: secret-key}}\n  buckets: [{buckets}]\nrules_dir: rules\nrefs_dir: refs\njournal: journal.sqlite\npeer_listen: \"127.0.0.1:0\"\nadmin_listen: \"127.0.0.1:0\"\nports_file: ports.json\n"
         );
         fs::write(dir.join("site.yaml"), configuration).expect("write a file");
-        let process = Process::new(&dir, &["site", "--config", "site.yaml"]).with_deadline(TIMEOUT);
+        let process = Process::new(&dir, &["serve", "--config", "site.yaml"]).with_deadline(TIMEOUT);
         Site::new(name, vec![process], [port, 0, 0], [ACCESS_KEY, SECRET_KEY])
     }
 

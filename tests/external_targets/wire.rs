@@ -476,7 +476,7 @@ async fn what_a_target_does_not_keep_or_not_allow_yet_waits_and_arrives_once() {
 async fn other_bytes_under_the_same_id_are_found_and_replaced() {
     let dir = tempfile::tempdir().expect("make a directory");
     let (stand_in, fra) = at_minio(dir.path()).await;
-    let verify = async |more: &[&str]| fra.cli(&[&["verify", "to-far"], more].concat()).await.status.code();
+    let verify = async |more: &[&str]| fra.cli(&[&["rule", "verify", "to-far"], more].concat()).await.status.code();
     assert_eq!(verify(&[]).await, Some(0));
     let replace = |etag: &str| {
         let mut bucket = stand_in.bucket.lock().unwrap();

@@ -46,11 +46,10 @@ async fn listed(site: &Site) -> Vec<String> {
     writes
 }
 
-/// Returns the arguments of the first printed command that contains `part`, without its site.
+/// Returns the arguments of the first printed command that contains `part`.
 fn printed(output: &str, part: &str) -> String {
     let mut commands = output.lines().filter_map(|line| Some(line.split_once("isthmus ")?.1));
-    let command = commands.find(|command| command.contains(part)).expect(output);
-    command.split(" --site ").next().unwrap().into()
+    commands.find(|command| command.contains(part)).expect(output).into()
 }
 
 async fn make_fra_active(sites: &Sites) {
@@ -58,7 +57,7 @@ async fn make_fra_active(sites: &Sites) {
         let peers = Vec::from_iter(sites.all.iter().map(|it| it.name).filter(|it| *it != site.name));
         site.run(&format!("failover allow {}", peers.join(" ")), 0).await;
     }
-    sites.switch(&sites.all[0], "--peer fra").await;
+    sites.switch(&sites.all[0], "fra").await;
 }
 
 async fn with_windows(count: usize) -> Sites {

@@ -43,7 +43,7 @@ async fn switch_under_load(sites: [&Site; 2], switches: usize) -> (Vec<Duration>
         for round in 0..switches {
             let (from, to) = (sites[round % 2], sites[(round + 1) % 2]);
             let began = Instant::now();
-            from.run(&format!("failover switch --peer {}", to.name), 0).await;
+            from.run(&format!("failover switch {}", to.name), 0).await;
             times.push(began.elapsed());
             for key in acknowledged.take() {
                 assert!(to.has(BUCKET, &key).await, "{key} is missing at {}", to.name);
@@ -74,12 +74,12 @@ async fn three_sites_switch_there_and_back_under_load_and_return_to_active_activ
     fra.create_bucket("newest").await;
     fra.put("newest", "key").await;
     waw.kill().await;
-    assert!(fra.run("failover switch --peer ams", 64).await.contains("--without"));
+    assert!(fra.run("failover switch ams", 64).await.contains("--without"));
     assert!(fra.run("failover active-active", 64).await.contains("add --lost waw"));
     assert!(fra.run("failover switch waw", 64).await.contains("Start or reconnect waw"));
     assert!(ams.run("failover status --group site", 0).await.contains("STANDBY"));
     assert!(ams.run("failover late-writes --group sit", 64).await.contains("not found"));
-    fra.run("failover switch --peer ams --without waw", 0).await;
+    fra.run("failover switch ams --without waw", 0).await;
     assert!(ams.has("newest", "key").await);
     waw.start().await;
     sites.until_ready_to_switch().await;
@@ -88,7 +88,7 @@ async fn three_sites_switch_there_and_back_under_load_and_return_to_active_activ
         assert!(try_put(&once(site), site.name).await, "{}", site.name);
     }
     waw.run("failover deny", 0).await;
-    assert!(fra.run("failover switch --peer waw", 64).await.contains("has not allowed"));
+    assert!(fra.run("failover switch waw", 64).await.contains("has not allowed"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

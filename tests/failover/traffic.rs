@@ -366,7 +366,7 @@ async fn a_drill_fails_if_the_endpoint_does_not_follow_and_restores_the_roles() 
     let sites = drillable_pair().await;
     let [fra, ams] = sites.first();
     fra.run("failover drill run ams --type switchover --duration 1s", 0).await;
-    fra.run("failover switch --peer fra", 0).await;
+    fra.run("failover switch fra", 0).await;
     let output = drill(fra, &fra.endpoint, "12s").await;
     assert!(output.contains("FAIL  switchover") && output.contains("MISS  client calls"), "{output}");
     let abort = async {
@@ -410,9 +410,9 @@ async fn a_live_cut_is_judged_by_the_rule_of_the_site_that_gets_the_clients() {
     set_rule(ams, fra, json!({"synchronous": {"peers": "One"}})).await;
     let run =
         "failover drill run --type site-loss --duration 1s --writes-per-second 2 --scope live --rule own --confirm own";
-    let refusal = fra.until_exits(&format!("{run} --peer ams"), 1, "rule own at ams is synchronous").await;
+    let refusal = fra.until_exits(&format!("{run} ams"), 1, "rule own at ams is synchronous").await;
     assert!(refusal.contains("REFUSED"), "{refusal}");
-    ams.until_exits(&format!("{run} --peer fra"), 0, "PASS").await;
+    ams.until_exits(&format!("{run} fra"), 0, "PASS").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -148,7 +148,7 @@ async fn an_upload_that_began_before_a_switch_completes_at_the_new_active_site()
     let [fra, ams] = sites.first();
     let delayed = Upload::begin(fra, "delayed").await;
     ams.run("failover allow fra", 0).await;
-    sites.switch(fra, "--peer ams").await;
+    sites.switch(fra, "ams").await;
     assert_eq!(status(upload.part(fra).send().await), 503);
     assert_eq!(status(upload.fill(ams).await.if_none_match("*").send().await), 409);
     upload.fill(ams).await.send().await.unwrap();

@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 #[track_caller]
 fn refused(site: &Site, words: &[&str]) {
     let _ = fs::remove_file(site.dir.join("ports.json"));
-    let output = isthmus(&site.dir, &["site", "--config", "site.yaml"]);
+    let output = isthmus(&site.dir, &["serve", "--config", "site.yaml"]);
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(64), "{said}");
     let lines: Vec<_> = said.lines().filter(|l| l.starts_with("isthmus: ")).collect();
@@ -131,7 +131,7 @@ async fn a_broken_rule_file_is_shown_with_file_and_line_and_the_others_run_on() 
     let stranger = rule.replace("metadata: {name: orders}", "metadata: {name: stranger}").replace("ams", "nowhere");
     fs::write(site.dir.join("rules/stranger.yaml"), stranger).expect("write a file");
     let report = until(site, "both files are reported", |r| r.problems.rejected.len() >= 2).await;
-    let shown = isthmus(&site.dir, &["status", "--socket", "admin.sock"]);
+    let shown = isthmus(&site.dir, &["status", "--site", "./admin.sock"]);
     let text = String::from_utf8_lossy(&shown.stdout).into_owned();
     assert_eq!(shown.status.code(), Some(1), "{text}");
     assert!(report.problems.rejected.iter().any(|p| p.place.contains("broken.yaml:")), "{report:#?}");

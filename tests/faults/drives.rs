@@ -62,7 +62,7 @@ fn spoil(site: &Site, slot: usize, how: u64) {
 /// Waits until `isthmus storage status` says that every drive is in sync, even with the writes of the last few seconds.
 async fn healed(site: &Site) {
     wait::within(HEALED, async || {
-        let output = site.cli(&["store", "heal", "-o", "json"]).await;
+        let output = site.cli(&["storage", "status", "-o", "json"]).await;
         let drives: Vec<DriveReport> = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let is_healed = output.status.success() && drives.iter().all(|drive| drive.healing.is_none());
         ensure!(is_healed, "{}", harness::text(&output));

@@ -40,7 +40,7 @@ fn destroy_shards(site: &Site) {
 
 /// Whether `isthmus storage lost` lists exactly these keys, each with a reason that contains the text beside it.
 async fn lists(site: &Site, expected: &[(&str, &str)]) -> bool {
-    let output = site.cli(&["store", "lost", "-o", "json"]).await;
+    let output = site.cli(&["storage", "lost", "-o", "json"]).await;
     let Ok(report) = serde_json::from_slice::<LostReport>(&output.stdout) else { return false };
     output.status.code() == Some(i32::from(!expected.is_empty()))
         && report.versions.len() == expected.len()
@@ -102,7 +102,7 @@ async fn both_ends_of_a_one_way_rule_restore_from_each_other_and_the_rest_stays_
     fra.kill().await;
     fra.start().await;
     until("the other version stays listed", fra, async || lists(fra, &[not_replicated]).await).await;
-    let table = ended(&fra.cli(&["store", "lost"]).await, 1);
+    let table = ended(&fra.cli(&["storage", "lost"]).await, 1);
     assert!(table.starts_with("DEGRADED  1 lost version"), "{table}");
     assert!([BUCKET, &alone, "2.1MiB", "backup"].iter().all(|text| table.contains(text)), "{table}");
 
@@ -140,12 +140,13 @@ async fn a_separate_store_is_restored_through_its_replicator_and_never_sends_a_l
     destroy_shards(fra);
     replicator.spawn();
     until("the replicator starts", fra, async || fra.status().await.is_ok()).await;
-    assert!(ended(&fra.cli(&["store", "lost"]).await, 2).starts_with("UNKNOWN"), "the store is not running");
+    assert!(ended(&fra.cli(&["storage", "lost"]).await, 2).starts_with("UNKNOWN"), "the store is not running");
     store.spawn();
     until("the replicated version is restored", fra, async || is_intact(&s3).await).await;
     until("the other one is listed", fra, async || lists(fra, &[("kept/unsent", "does not have")]).await).await;
     until("the link says why it cannot send it", fra, async || {
-        String::from_utf8_lossy(&fra.cli(&["backlog", "--failed"]).await.stdout).contains("isthmus storage lost")
+        String::from_utf8_lossy(&fra.cli(&["rule", "backlog", "--failed"]).await.stdout)
+            .contains("isthmus storage lost")
     })
     .await;
 

@@ -106,7 +106,7 @@ pub async fn alike(fleet: &Fleet, oracle: &Oracle) -> Vec<View> {
     }
     for site in &sites[1..] {
         let mut diff = crate::harness::command();
-        diff.arg("diff").arg(sites[0].socket()).arg(site.socket()).args(["--bucket", BUCKET]);
+        diff.args(["bucket", "diff", BUCKET]).arg(sites[0].socket()).arg(site.socket());
         let said = diff.output().expect("run isthmus bucket diff");
         assert_eq!(said.status.code(), Some(0), "{}", String::from_utf8_lossy(&said.stdout));
     }

@@ -58,7 +58,7 @@ async fn exit_code(args: &[&str]) -> Option<i32> {
 }
 
 async fn verify(site: &Site) -> Option<i32> {
-    exit_code(&["verify", BUCKET, "--socket", &site.socket().to_string_lossy()]).await
+    exit_code(&["rule", "verify", BUCKET, "--site", &site.socket().to_string_lossy()]).await
 }
 
 /// Reads every key that has an object: it may be late, but it is not called missing.
@@ -95,7 +95,7 @@ async fn refilled(fleet: &Fleet, expected: &View) {
         assert_eq!(verify(site).await, Some(0), "{}", site.name);
     }
     let sockets = [fra, ams].map(|site| site.socket().to_string_lossy().into_owned());
-    assert_eq!(exit_code(&["diff", &sockets[0], &sockets[1], "--bucket", BUCKET]).await, Some(0));
+    assert_eq!(exit_code(&["bucket", "diff", BUCKET, &sockets[0], &sockets[1]]).await, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

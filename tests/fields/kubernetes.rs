@@ -225,8 +225,8 @@ async fn the_status_of_a_peer_shows_that_a_site_without_drives_and_journal_is_no
     let replicator = json!({"kubernetes": kubernetes, "journal": "new.db", "peer_listen": any, "admin_listen": any});
     fra.write("store.yaml", &store.to_string());
     fra.write("replicator.yaml", &replicator.to_string());
-    let _store = spawn(&fra.dir, &["store", "--config", "store.yaml", "--wait-for-replicator"]);
-    let _replicator = spawn(&fra.dir, &["replicator", "--config", "replicator.yaml"]);
+    let _store = spawn(&fra.dir, &["serve", "--only", "store", "--config", "store.yaml", "--wait-for-replicator"]);
+    let _replicator = spawn(&fra.dir, &["serve", "--only", "replicator", "--config", "replicator.yaml"]);
     until_reason(fra, &api, ("Site", "fra"), "Healthy", "DataLost").await;
 }
 

@@ -72,7 +72,7 @@ async fn a_site_joins_by_its_token_file_and_is_dialled_at_its_advertised_endpoin
         patch(site, "rules/site.yaml", json!({"spec": {"listener": listener}}));
     }
     fra.start().await;
-    let invitation = ended(&fra.cli(&["invite", "ams"]).await, 0);
+    let invitation = ended(&fra.cli(&["peer", "invite", "ams"]).await, 0);
     let token = invitation.split_whitespace().find(|word| word.starts_with("isthmus1-")).expect("a join token");
     ams.write("token", token);
     patch(ams, "site.yaml", json!({"join_token_file": "token"}));

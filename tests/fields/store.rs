@@ -71,7 +71,7 @@ async fn configured_users_and_store_users_get_the_permissions_of_their_fields() 
     site.start().await;
     site.s3().put("object", "content".into()).await.expect("write an object");
     until("the store has the StoreUsers", site, async || {
-        let listed = site.cli(&["store", "user", "list"]).await;
+        let listed = site.cli(&["user", "list"]).await;
         String::from_utf8_lossy(&listed.stdout).contains("resource-writer")
     })
     .await;

@@ -6,7 +6,7 @@ use aws_sdk_s3::types::ServerSideEncryption;
 use serde_json::{Value as Json, json};
 
 async fn transport(site: &Site) -> Json {
-    let output = site.cli(&["explain", "--peer", "ams", "-o", "json"]).await;
+    let output = site.cli(&["peer", "explain", "ams", "-o", "json"]).await;
     serde_json::from_slice::<Json>(&output.stdout).map_or(Json::Null, |report| report[0]["transport"].clone())
 }
 
@@ -28,7 +28,7 @@ async fn objects_of_every_kind_reach_two_distant_sites_through_a_kill() {
     ams.kill().await;
     ams.spawn_all();
     for peer in &sites.all[1..] {
-        fra.until_succeeds(&format!("explain --peer {}", peer.name)).await;
+        fra.until_succeeds(&format!("peer explain {}", peer.name)).await;
         peer.until_serving().await;
         for (key, version, body) in &written {
             peer.orders().assert_has(key, version, body).await;
@@ -41,16 +41,16 @@ async fn objects_of_every_kind_reach_two_distant_sites_through_a_kill() {
 async fn a_link_can_be_measured_and_a_configured_limit_holds_and_is_named() {
     let sites = Sites::start(json!({})).await;
     let [fra, _] = sites.pair();
-    let measured = harness::text(&fra.cli(&["explain", "--peer", "ams", "--measure", "2"]).await);
+    let measured = harness::text(&fra.cli(&["peer", "explain", "ams", "--measure", "2"]).await);
     assert!(measured.starts_with("MEASURED") && measured.contains("\nLimited by"), "{measured}");
-    let explained = harness::text(&fra.cli(&["explain", "--peer", "ams"]).await);
+    let explained = harness::text(&fra.cli(&["peer", "explain", "ams"]).await);
     assert!(explained.contains("\nBacklog sent in"), "{explained}");
-    assert!(fra.run_failing("explain --peer nobody --measure").await.contains("not a peer site"));
+    assert!(fra.run_failing("peer explain nobody --measure").await.contains("not a peer site"));
 
     sites.set_options(fra, &json!({"bandwidthLimit": "200Ki"}));
     let body = content("slow", 8 * MIB);
     fra.until("the limit applies", async || {
-        if fra.try_run("explain --peer ams").await.0 == 0 {
+        if fra.try_run("peer explain ams").await.0 == 0 {
             fra.orders().write_object("slow", &body).await;
         }
         let report = transport(fra).await;
@@ -82,7 +82,7 @@ async fn a_new_write_overtakes_the_existing_objects_of_a_new_rule() {
     sites.set_options(fra, &json!({}));
     fra.spawn_all();
     ams.until("the backfill is complete", async || ams.orders().keys("old/").await.len() == 60).await;
-    fra.until_succeeds("explain --peer ams").await;
+    fra.until_succeeds("peer explain ams").await;
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn the_limits_of_the_peer_and_the_site_are_named() {
         .await;
         fra.edit(file, &limited, "spec:\n");
     }
-    fra.run(&format!("suspend --rule {BUCKET}"), 0).await;
+    fra.run(&format!("rule suspend {BUCKET}"), 0).await;
     fra.until("a backlog that is not sent has no known limit", async || {
         fra.orders().write_object("waits", &body).await;
         let report = transport(fra).await;
@@ -124,7 +124,7 @@ async fn a_measurement_stops_on_ctrl_c_and_says_when_the_peer_is_down() {
     sites.until_ready().await;
     let rate = async || transport(fra).await["sent_bytes_per_second"].as_f64();
     let since = std::time::Instant::now();
-    let command = fra.command(&["explain", "--peer", "ams", "--measure", "90"]).spawn().unwrap();
+    let command = fra.command(&["peer", "explain", "ams", "--measure", "90"]).spawn().unwrap();
     fra.until("test data flows", async || rate().await > Some(1e5)).await;
     tokio::process::Command::new("kill").args(["-INT", &command.id().unwrap().to_string()]).status().await.unwrap();
     let output = command.wait_with_output().await.unwrap();
@@ -134,5 +134,5 @@ async fn a_measurement_stops_on_ctrl_c_and_says_when_the_peer_is_down() {
 
     ams.kill().await;
     fra.until_status("the peer is down", |site| !site.peers[0].is_up).await;
-    assert!(fra.run_failing("explain --peer ams --measure").await.contains("UNREACHABLE  ams"));
+    assert!(fra.run_failing("peer explain ams --measure").await.contains("UNREACHABLE  ams"));
 }

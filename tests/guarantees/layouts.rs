@@ -35,7 +35,7 @@ async fn a_store_on_four_nodes_forwards_decides_and_replicates_synchronously() {
     };
     Box::pin(forward_and_race(ams)).await;
     Box::pin(change_and_check_the_peer(&sites, ams, fra)).await;
-    ams.until_succeeds("failover --peer fra --take-over").await;
+    ams.until_succeeds("failover take-over fra").await;
     Box::pin(forward_and_race(fra)).await;
     sites.verify().await;
 }

@@ -44,14 +44,14 @@ impl Site {
 async fn a_suspension_lasts_until_it_is_resumed() {
     let sites = Sites::start_as(&[Layout::SeparateRoles, Layout::OneProcess], json!({})).await;
     let [fra, ams] = sites.pair();
-    fra.run("suspend --peer ams", 0).await;
+    fra.run("peer suspend ams", 0).await;
     fra.until_status("the link is suspended", |report| report.links[0].state == "suspended").await;
     fra.orders().write_object("held", &content("body", 10)).await;
     restart_without_journal(fra).await;
     assert_eq!(fra.status().await.unwrap().links[0].state, "suspended");
     assert!(ams.orders().keys("").await.is_empty());
 
-    fra.run("resume --peer ams", 0).await;
+    fra.run("peer resume ams", 0).await;
     restart_without_journal(fra).await;
     fra.orders().write_object("later", &content("body", 10)).await;
     ams.until_listed("", 2).await;
@@ -83,7 +83,7 @@ async fn held_deletes_wait_until_they_are_released() {
     assert!(fra.status().await.unwrap().links[0].braked_since.is_some());
     assert_eq!(ams.orders().keys("data/").await, ["data/3", "data/4"]);
 
-    fra.run(&format!("release {BUCKET}"), 0).await;
+    fra.run(&format!("rule release {BUCKET}"), 0).await;
     ams.until_listed("data/", 0).await;
     // The store learns of the release with the link's progress. Until then, losing the journal holds the deletes again.
     fra.until_progress_is_stored("last").await;
@@ -104,7 +104,7 @@ async fn released_deletes_that_are_still_unsent_are_not_held_again() {
     fra.orders().delete("data").await;
     fra.until_status("the brake holds it", |report| report.links[0].braked_versions == 1).await;
     ams.kill().await;
-    fra.run(&format!("release {BUCKET}"), 0).await;
+    fra.run(&format!("rule release {BUCKET}"), 0).await;
     fra.stop().await;
     ams.spawn_all();
     restart_without_journal(fra).await;

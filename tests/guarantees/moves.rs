@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 /// The store's shortest timeout for a conditional write. Only a stalled machine makes a write wait that long during a
 /// handover, so a 503 is tolerated after this time and never before.
 const STALL: Duration = Duration::from_secs(3);
-const FORCE: &str = "failover --peer fra --take-over --force";
+const FORCE: &str = "failover take-over fra --force";
 
 /// A counter in one object, which a writer at each site increments with `If-Match`.
 #[derive(Default)]
@@ -86,10 +86,10 @@ async fn a_handover_by_command_fails_no_request_and_loses_no_update() {
     let sites = Sites::start(decided_by("fra")).await;
     let [fra, _] = sites.pair();
     under_load(&sites, async |counter| {
-        fra.until_succeeds("failover --peer ams --hand-over").await;
+        fra.until_succeeds("failover hand-over ams").await;
         counter.until_advanced_under(&sites, "ams").await;
         fra.until_reason(|it| it.conditional_writes, "DecidedElsewhere").await;
-        fra.until_succeeds("failover --peer ams --rule orders --take-over").await;
+        fra.until_succeeds("failover take-over ams --rule orders").await;
         counter.until_advanced_under(&sites, "fra").await;
     })
     .await;
@@ -122,7 +122,7 @@ async fn a_forced_takeover_fences_the_old_site_when_it_restarts() {
     fra.kill().await;
     sites.set_network(LineState::Reset);
     ams.until_reason(|it| it.conditional_writes, "DecidingSiteUnreachable").await;
-    let refusal = ams.run_failing("failover --peer fra --take-over").await;
+    let refusal = ams.run_failing("failover take-over fra").await;
     assert!(refusal.contains("unreachable"), "{refusal}");
 
     ams.until_succeeds(FORCE).await;
@@ -180,8 +180,8 @@ async fn a_suspended_link_is_reported_and_refuses_the_moves_that_would_wait_for_
     sites.all.iter().for_each(Site::spawn_all);
     ams.until_serving().await;
     ams.until_reason(|it| it.conditional_writes, "DecidingSiteCannotSend").await;
-    until_refused(ams, "failover --peer fra --take-over", "this site needs all writes first").await;
-    until_refused(fra, "failover --peer ams --hand-over", "the peer needs all writes first").await;
+    until_refused(ams, "failover take-over fra", "this site needs all writes first").await;
+    until_refused(fra, "failover hand-over ams", "the peer needs all writes first").await;
     fra.until_decided_by("fra").await;
 
     sites.set_options(ams, &suspended);
@@ -210,9 +210,9 @@ async fn a_move_leaves_other_rules_and_the_role_of_a_third_site_alone() {
     };
     let [fra, _] = sites.pair();
     until_decided_by(["fra", "fra"]).await;
-    fra.until_succeeds("failover --peer ams --rule tables --hand-over").await;
-    until_refused(fra, "failover --peer nyc --rule tables --take-over", "neither this site nor the peer").await;
-    until_refused(fra, "failover --peer ams --rule other --hand-over", "no rule named other").await;
+    fra.until_succeeds("failover hand-over ams --rule tables").await;
+    until_refused(fra, "failover take-over nyc --rule tables", "neither this site nor the peer").await;
+    until_refused(fra, "failover hand-over ams --rule other", "no rule named other").await;
     until_decided_by(["fra", "ams"]).await;
 }
 
@@ -230,7 +230,7 @@ async fn a_handover_stops_waiting_once_its_link_is_suspended() {
     sites.all[2].kill().await;
     let suspend = async {
         fra.until_status("the role has moved", |it| it.guarantees[0].deciding_site.as_deref() == Some("ams")).await;
-        fra.run("suspend --peer ams", 0).await;
+        fra.run("peer suspend ams", 0).await;
         Instant::now()
     };
     let (pending, suspended) = tokio::join!(fra.run("failover hand-over ams", 2), suspend);

@@ -27,7 +27,7 @@ pub async fn until_metric(site: &Site, name: &str, label: &str, value: u64) {
 /// Runs a live drill at `site` as soon as its preflight checks pass.
 async fn drill(site: &Site, kind: &str) -> Report {
     let line = format!(
-        "drill run --peer ams --type {kind} --scope live --rule {BUCKET} --confirm {BUCKET} --duration 20s -o json"
+        "failover drill run ams --type {kind} --scope live --rule {BUCKET} --confirm {BUCKET} --duration 20s -o json"
     );
     let mut report = None;
     site.until("the drill is accepted", async || {
@@ -47,7 +47,7 @@ async fn a_synchronous_rule_is_drilled_only_in_ways_that_leave_a_site_writable()
     let sites = Sites::start(both_options()).await;
     let [fra, ams] = sites.pair();
     for kind in ["site-loss", "partition"] {
-        let line = format!("drill run --peer ams --type {kind} --scope live --rule {BUCKET} --confirm {BUCKET}");
+        let line = format!("failover drill run ams --type {kind} --scope live --rule {BUCKET} --confirm {BUCKET}");
         fra.until_exits(&line, 1, "is synchronous, so no site would accept writes").await;
     }
     let report = drill(fra, "switchover").await;
@@ -101,6 +101,6 @@ async fn without_a_deciding_site_two_conditional_winners_are_a_conflict_of_their
     assert!(conflicts.iter().all(|it| it.is_conditional() == (it.key == "lock")), "{conflicts:?}");
     until_metric(fra, "conflicts_total", "conditional_write", 1).await;
     until_metric(fra, "conflicts_total", "concurrent_put", 1).await;
-    let text = output(fra, "conflicts").await;
+    let text = output(fra, "rule conflicts").await;
     assert!(text.contains("In 1 of them") && text.contains("conditionalWrites"), "{text}");
 }

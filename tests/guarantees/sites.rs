@@ -90,7 +90,7 @@ fn write_site(root: &Path, name: &'static str, layout: Layout) -> Site {
     for (number, (role, configuration)) in configurations.into_iter().enumerate() {
         let file = format!("{role}{number}.yaml");
         fs::write(dir.join(&file), configuration.to_string()).expect("write a configuration");
-        processes.push(Process::new(&dir, &[role, "--config", &file]).with_deadline(DEADLINE));
+        processes.push(Process::new(&dir, &crate::harness::serving(role, &file)).with_deadline(DEADLINE));
     }
     let mut site = Site::new(name, processes, [s3_port, peer_port, admin_port], [WRITER, SECRET_KEY]);
     site.s3 = s3::client(&site.endpoint, WRITER);
@@ -215,7 +215,7 @@ impl Sites {
 
     /// Waits until `isthmus rule verify` finds no difference at any site.
     pub async fn verify(&self) {
-        let line = format!("verify {BUCKET}");
+        let line = format!("rule verify {BUCKET}");
         futures::future::join_all(self.all.iter().map(|site| site.until_succeeds(&line))).await;
     }
 }

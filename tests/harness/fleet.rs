@@ -66,7 +66,7 @@ impl Fleet {
         let hosts: Vec<_> = names.iter().map(|n| (*n, loopback)).collect();
         certificate::make(dir.path(), TRUST_DOMAIN, &hosts).expect("make certificates");
         let site = |name: &&'static str| {
-            let process = Process::new(&dir.path().join(name), &["site", "--config", "site.yaml"]);
+            let process = Process::new(&dir.path().join(name), &["serve", "--config", "site.yaml"]);
             let site = Site::new(name, vec![process], free_ports(), [ACCESS_KEY, SECRET_KEY]);
             documents::write_site(&site, drives);
             Arc::new(site)

@@ -53,7 +53,7 @@ impl Process {
     /// Describes a role, which may be followed by flags, with its own log beside its configuration. It runs in another
     /// directory, so paths must be resolved against that of the configuration.
     pub fn of_config(role: &str, config: &Path) -> Process {
-        let args = Vec::from_iter(role.split(' ').chain(["--config", config.to_str().expect("a UTF-8 path")]));
+        let args = super::serving(role, config.to_str().expect("a UTF-8 path"));
         let process = Process::new(config.parent().expect("a directory"), &args);
         process.working_in(Path::new(".")).logging_to(config.with_extension("log"))
     }
@@ -218,11 +218,7 @@ impl Process {
     /// Prepares a CLI command for its admin socket.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::from(super::isolated(&self.program));
-        command.args(args);
-        // A command that was pasted from a hint names its site.
-        if !args.contains(&"--site") {
-            command.arg("--socket").arg(self.socket());
-        }
+        command.args(args).env("ISTHMUS_SITE", self.socket());
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         command
     }

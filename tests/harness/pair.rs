@@ -5,6 +5,7 @@ use crate::wait;
 use aws_sdk_s3::Client;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Output;
 
 pub struct Pair {
     pub fra: Site,
@@ -31,7 +32,7 @@ impl Pair {
     }
 
     pub fn join(&self, invited: &str) {
-        let invitation = self.run("fra", &format!("invite {invited}"), 0);
+        let invitation = self.run("fra", &format!("peer invite {invited}"), 0);
         self.run("ams", last_command(&invitation), 0);
     }
 
@@ -43,13 +44,21 @@ impl Pair {
     /// Runs a command at a site and returns its output, which must end with this exit code.
     #[track_caller]
     pub fn run(&self, site: &str, command: &str, code: i32) -> String {
-        said(self.dir.path(), &format!("{command} --socket {site}/site"), code)
+        let output = self.execute(site, command);
+        let said = harness::text(&output);
+        assert_eq!(output.status.code(), Some(code), "at {site}: isthmus {command}: {said}");
+        said
     }
 
     /// The output of a command, whatever its exit code.
     pub fn output(&self, site: &str, command: &str) -> String {
-        let line = format!("{command} --socket {site}/site");
-        String::from_utf8_lossy(&harness::isthmus(self.dir.path(), &line.split(' ').collect::<Vec<_>>()).stdout).into()
+        String::from_utf8_lossy(&self.execute(site, command).stdout).into()
+    }
+
+    fn execute(&self, site: &str, line: &str) -> Output {
+        let mut command = harness::command();
+        command.current_dir(self.dir.path()).args(line.split(' ')).env("ISTHMUS_SITE", format!("{site}/site"));
+        super::without_panic(command.output().expect("run isthmus"))
     }
 
     /// The name and text of every manifest at both sites.
@@ -75,7 +84,7 @@ impl Pair {
     pub async fn split_ams(&mut self, store_lines: &str) -> Process {
         self.ams.kill().await;
         let dir = self.path("ams", "");
-        said(&dir, "certs refs/secrets --trust-domain ams.isthmus.internal --site ams=127.0.0.1", 0);
+        said(&dir, "tools certs refs/secrets --trust-domain ams.isthmus.internal --site ams=127.0.0.1", 0);
         let [port] = harness::free_ports();
         harness::rewrite(&dir.join("rules/site.yaml"), "127.0.0.1:9001", &format!("127.0.0.1:{port}"));
         harness::rewrite(
@@ -90,8 +99,8 @@ impl Pair {
         );
         fs::write(dir.join("store.yaml"), format!("{store}{store_lines}{api}")).unwrap();
         fs::write(dir.join("replicator.yaml"), replicator).unwrap();
-        let store = harness::spawn(&dir, &["store", "--config", "store.yaml"]);
-        self.ams.processes[0] = harness::spawn(&dir, &["replicator", "--config", "replicator.yaml"]);
+        let store = harness::spawn(&dir, &["serve", "--only", "store", "--config", "store.yaml"]);
+        self.ams.processes[0] = harness::spawn(&dir, &["serve", "--only", "replicator", "--config", "replicator.yaml"]);
         for site in ["ams", "fra"] {
             wait::until("both sites are healthy", async || self.output(site, "status").starts_with("HEALTHY")).await;
         }

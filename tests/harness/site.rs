@@ -95,7 +95,7 @@ impl Site {
 
     /// Like [`Site::serve`], with environment variables that also apply to every restart.
     pub async fn serve_with(dir: &Path, args: &[&str], environment: &[(&str, &str)]) -> Site {
-        let process = Process::new(&dir.join(args[0]), &[&["site"], args].concat()).with_short_polls();
+        let process = Process::new(&dir.join(args[0]), &[&["serve"], args].concat()).with_short_polls();
         let process = process.working_in(dir).logging_to(dir.join("log"));
         environment.iter().for_each(|(name, value)| process.set(name, value));
         process.clear_log();
@@ -114,7 +114,7 @@ impl Site {
     }
 
     /// Makes the site the owner of the directory above its own. Its commands then run there as in a user's shell: without
-    /// `--socket`, and with its keys in the AWS variables.
+    /// ISTHMUS_SITE, and with its keys in the AWS variables.
     pub fn alone_in(self, root: Scratch) -> Site {
         Site { root: Some(root), ..self }
     }

@@ -47,7 +47,7 @@ impl Fleet {
         let certs = ["certs-1", "certs-2"].map(|dir| root.path().join(dir));
         for dir in &certs {
             let made = harness::command()
-                .arg("certs")
+                .args(["tools", "certs"])
                 .arg(dir)
                 .args(["--trust-domain", "kube.example"])
                 .args(names.iter().flat_map(|name| ["--site".to_string(), format!("{name}=127.0.0.1")]))
@@ -217,7 +217,7 @@ impl Installation {
 
     /// Runs a command against this site, which must succeed, and returns its standard output.
     pub fn isthmus(&self, args: &[&str]) -> String {
-        let output = harness::command().args(args).arg("--socket").arg(&self.dir).output();
+        let output = harness::command().args(args).arg("--site").arg(&self.dir).output();
         let output = output.expect("run isthmus");
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()

@@ -54,7 +54,7 @@ async fn kube_a_service_account_logs_in_as_the_manual_describes() {
          origin: a\nadmin_listen: \"127.0.0.1:{admin}\"\n",
         example(&api, claims["iss"].as_str().expect("an issuer"))
     );
-    let certs = ["certs", "certs", "--trust-domain", "kube.example", "--site", "a=127.0.0.1"];
+    let certs = ["tools", "certs", "certs", "--trust-domain", "kube.example", "--site", "a=127.0.0.1"];
     harness::ended(&harness::isthmus(dir.path(), &certs), 0);
     let own_token = api.token("ml", "store").await;
     for (file, bytes) in [
@@ -65,7 +65,7 @@ async fn kube_a_service_account_logs_in_as_the_manual_describes() {
     ] {
         fs::write(dir.path().join(file), bytes).expect("write a file");
     }
-    let store = harness::spawn(dir.path(), &["store", "--config", "store.yaml"]);
+    let store = harness::spawn(dir.path(), &["serve", "--only", "store", "--config", "store.yaml"]);
     let session = store.eventually(async || Ok(log_in(s3, &token).await?)).await;
 
     let [id, secret, session_token] =

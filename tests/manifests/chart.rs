@@ -6,8 +6,6 @@ mod pools;
 mod values;
 
 use super::{list, parse, root, texts, tool};
-use clap::Parser;
-use isthmus_cli::Cli;
 use isthmus_rule::judge::judge;
 use isthmus_support::document;
 use serde_json::{Value as Json, json};
@@ -132,7 +130,7 @@ fn rendering_generates_no_keys_and_the_hook_creates_those_that_pods_mount() {
     assert!(objects.iter().all(|object| object["kind"] != "Secret"));
 
     let job = &find(&objects, "Job", "isthmus-create-secrets")["spec"]["template"]["spec"]["containers"][0];
-    Cli::try_parse_from([vec!["isthmus"], texts(&job["args"])].concat()).expect("the hook's command is valid");
+    isthmus_cli::parse([vec!["isthmus"], texts(&job["args"])].concat()).expect("the hook's command is valid");
     let rules = &find(&objects, "Role", "isthmus-create-secrets")["rules"];
     let on_secrets = || list(rules).filter(|rule| texts(&rule["resources"]) == ["secrets"]);
     assert!(on_secrets().flat_map(|rule| texts(&rule["verbs"])).eq(["create", "get"]));

@@ -112,7 +112,7 @@ impl Image {
 /// Waits until `isthmus status` finds a healthy site at this socket, whose store it has heard of.
 async fn until_healthy(container: &Process, socket: &Path) {
     let is_healthy = async || {
-        let status = harness::command().arg("status").arg("--socket").arg(socket).output()?;
+        let status = harness::command().arg("status").arg("--site").arg(socket).output()?;
         ensure!(
             status.status.success() && String::from_utf8_lossy(&status.stdout).contains("4/4 drives"),
             "{status:?}"
@@ -198,7 +198,7 @@ async fn every_role_starts_from_the_image_as_its_pod_does() {
 
     let data = dir.join("data");
     let mounts = [("/data".to_string(), data.clone())];
-    let site = image.start("site", &mounts, &["site", "/data", "--listen", "127.0.0.1:0"]);
+    let site = image.start("site", &mounts, &["serve", "/data", "--listen", "127.0.0.1:0"]);
     until_healthy(&site, &data.join("admin.sock")).await;
     assert!(site.stop().await.success());
 }

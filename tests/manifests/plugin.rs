@@ -48,7 +48,7 @@ fn every_command_reaches_the_pod_unchanged_and_returns_its_exit_code() {
         if !command.has_subcommands() && path != ["object", "download"] {
             let args = [&path[..], &["photos/a b*", "", "--", "-n"]].concat();
             let outcome = run("pod-0 True \n", &args);
-            let is_for_nodes = matches!(path[..], ["storage" | "store", "nodes" | "move-primary" | "recover"]);
+            let is_for_nodes = matches!(path[..], ["storage", "nodes" | "move-primary" | "recover"]);
             let component = if is_for_nodes { "store" } else { "replicator" };
             assert!(outcome.stderr.contains(&format!("component={component} ")), "{path:?}: {}", outcome.stderr);
             let expected = format!(
@@ -63,15 +63,15 @@ fn every_command_reaches_the_pod_unchanged_and_returns_its_exit_code() {
 #[test]
 fn the_cluster_and_namespace_are_chosen_in_any_position() {
     for line in [
-        "--context fra --kubeconfig file -n storage store heal",
-        "store --context=fra --kubeconfig=file heal --namespace storage",
-        "store heal -nstorage --context fra --kubeconfig file",
-        "-n=storage store heal --context fra --kubeconfig file",
+        "--context fra --kubeconfig file -n storage rule lag",
+        "rule --context=fra --kubeconfig=file lag --namespace storage",
+        "rule lag -nstorage --context fra --kubeconfig file",
+        "-n=storage rule lag --context fra --kubeconfig file",
     ] {
         let Outcome { stdout, stderr, .. } = plugin(line);
         assert!(stderr.starts_with("--context=fra --kubeconfig=file --namespace=storage get pods"), "{line}: {stderr}");
         assert!(stdout.starts_with("--context=fra|--kubeconfig=file|--namespace=storage|exec|"), "{line}: {stdout}");
-        assert!(stdout.ends_with("/usr/bin/isthmus|store|heal|"), "{line}: {stdout}");
+        assert!(stdout.ends_with("/usr/bin/isthmus|rule|lag|"), "{line}: {stdout}");
     }
     for line in ["", "status -n", "status --context=", "status --context -n storage"] {
         assert_eq!(plugin(line).code, Some(64), "{line}");
@@ -80,7 +80,7 @@ fn the_cluster_and_namespace_are_chosen_in_any_position() {
 
 #[test]
 fn standard_input_reaches_the_commands_that_read_it() {
-    for line in ["store user import - --from fra", "store user add app --secret-key-file=-", "check /dev/stdin"] {
+    for line in ["user import - --from fra", "user add app --secret-key-file=-", "check /dev/stdin"] {
         assert!(plugin(line).stdout.ends_with("|the input"), "{line}");
     }
 }
@@ -104,7 +104,7 @@ fn a_ready_pod_is_preferred() {
 }
 
 #[test]
-fn drill_without_a_subcommand_shows_the_resources() {
+fn drill_shows_the_resources() {
     assert_eq!(plugin("drill").stdout, "--namespace=isthmus|get|failoverdrills|");
     assert_eq!(plugin("drill weekly -o yaml").stdout, "--namespace=isthmus|get|failoverdrills|weekly|-o|yaml|");
 }

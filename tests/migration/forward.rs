@@ -96,7 +96,10 @@ impl Rig {
         for node in 0..nodes {
             fs::create_dir(rig.dir.path().join(format!("d{node}"))).unwrap();
             fs::write(rig.dir.path().join(format!("n{node}.yaml")), configuration(node, &ports).to_string()).unwrap();
-            rig.nodes.push(harness::spawn(rig.dir.path(), &["store", "--config", &format!("n{node}.yaml")]));
+            rig.nodes.push(harness::spawn(
+                rig.dir.path(),
+                &["serve", "--only", "store", "--config", &format!("n{node}.yaml")],
+            ));
         }
         rig.old.expect("PUT /old\nx-amz-bucket-object-lock-enabled: true", "", 200, "").await;
         until("the store takes writes", async || rig.new.send("PUT /local", "").await.status == 200).await;

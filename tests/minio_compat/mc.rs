@@ -53,7 +53,7 @@ async fn exported_lifecycle_rules_are_applied_or_refused_by_name() {
         (EXPORT.replace("Filter", "filter"), false, "rule 2: invalid field \"filter\""),
     ] {
         fs::write(store.site.dir.join("export.json"), text).unwrap();
-        let args = ["store", "lifecycle", "box", "--rules", "export.json", "--apply", "--socket", "admin.sock"];
+        let args = ["bucket", "lifecycle", "box", "--rules", "export.json", "--apply", "--site", "./admin.sock"];
         let (code, output) = isthmus(&store.site.dir, &store.site.access(), &args).await;
         assert!((code == 0) == is_accepted && output.contains(message), "{code}: {output}");
         let rules = store.ok("GET /box?lifecycle", "").await;

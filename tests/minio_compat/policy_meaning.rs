@@ -107,8 +107,8 @@ async fn admin_actions_on_a_bucket_get_a_warning_or_a_refusal() {
     let configured = format!("  policies:\n    - {}\n", json!({"name": "configured", "document": policy}));
     crate::harness::rewrite(&dir.join("site.yaml"), "  policies:\n", &configured);
     for args in [
-        "store policy add added policy.json --socket .",
-        "store user import export.json --from ams --socket .",
+        "policy add added policy.json --site .",
+        "user import export.json --from ams --site .",
         "check --config site.yaml",
     ] {
         let mut command = crate::harness::async_command();
@@ -132,8 +132,7 @@ async fn a_policy_with_a_field_twice_is_refused() {
     let dir = &store.site.dir;
     fs::write(dir.join("policy.json"), policy).unwrap();
     fs::write(dir.join("export.json"), format!(r#"{{"policies": {{"twice": {{"document": {policy}}}}}}}"#)).unwrap();
-    for args in ["store policy add twice policy.json --socket .", "store user import export.json --from ams --socket ."]
-    {
+    for args in ["policy add twice policy.json --site .", "user import export.json --from ams --site ."] {
         let mut command = crate::harness::async_command();
         let output = command.args(args.split(' ')).current_dir(dir).output().await.unwrap();
         let text = String::from_utf8(output.stderr).unwrap();

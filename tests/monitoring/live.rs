@@ -214,7 +214,7 @@ async fn panels_and_alerts_show_a_partition_as_its_clients_see_it() {
     // Baseline, with a drill on its own bucket.
     let writers = write(&fleet, "baseline");
     until_is(&prometheus, "min(isthmus_peer_up)", 1.0).await;
-    let drill = ["drill", "run", "--peer", "ams", "--type", "partition", "--duration", "1s"];
+    let drill = ["failover", "drill", "run", "ams", "--type", "partition", "--duration", "1s"];
     harness::ended(&fleet.sites[0].cli(&drill).await, 0);
     let of_drills = ["What was the RTO of the last drill?", "Which step is the drill in?"];
     every_panel_answers(&prometheus, "baseline", &of_drills).await;

@@ -25,10 +25,10 @@ async fn put(site: &Site, key: &str) -> String {
 async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
-    let unknown = ended(&fra.cli(&["suspend", "--rule", "invoices"]).await, 64);
+    let unknown = ended(&fra.cli(&["rule", "suspend", "invoices"]).await, 64);
     assert!(unknown.contains("rule invoices not found; available: orders"), "{unknown}");
-    ended(&fra.cli(&["suspend"]).await, 64);
-    let done = ended(&fra.cli(&["suspend", "--rule", "orders", "--peer", "ams"]).await, 0);
+    ended(&fra.cli(&["rule", "suspend"]).await, 64);
+    let done = ended(&fra.cli(&["rule", "suspend", "orders", "--peer", "ams"]).await, 0);
     assert!(done.starts_with("SUSPENDED  1 link"), "{done}");
     until("the link is suspended", async || {
         fra.status().await.is_ok_and(|r| r.links.iter().all(|l| l.state == "suspended"))
@@ -43,17 +43,17 @@ async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
     })
     .await;
     assert!(!ams.s3().is_listed("a", &id).await);
-    let lag = json(fra, &["lag"]).await;
+    let lag = json(fra, &["rule", "lag"]).await;
     assert!(lag[0]["lag_seconds"].as_f64() > Some(0.0), "{lag}");
-    let waiting = ended(&fra.cli(&["backlog"]).await, 1);
+    let waiting = ended(&fra.cli(&["rule", "backlog"]).await, 1);
     assert!(waiting.starts_with("WAITING  1 version,"), "{waiting}");
     let status = ended(&fra.cli(&["status"]).await, 1);
     assert!(status.contains("isthmus rule suspend orders --peer ams"), "{status}");
-    ended(&fra.cli(&["resume", "--rule", "orders"]).await, 0);
+    ended(&fra.cli(&["rule", "resume", "orders"]).await, 0);
     until("it arrives", async || ams.s3().is_listed("a", &id).await).await;
     fleet.drained(TIMEOUT).await;
-    ended(&fra.cli(&["backlog"]).await, 0);
-    ended(&fra.cli(&["lag"]).await, 0);
+    ended(&fra.cli(&["rule", "backlog"]).await, 0);
+    ended(&fra.cli(&["rule", "lag"]).await, 0);
     fleet.no_alarm();
 }
 
@@ -67,7 +67,7 @@ async fn a_document_that_suspends_is_not_overruled_by_resume() {
         fra.status().await.is_ok_and(|r| r.links.iter().any(|l| l.suspended.is_some()))
     })
     .await;
-    let held = ended(&fra.cli(&["resume", "--peer", "ams"]).await, 1);
+    let held = ended(&fra.cli(&["peer", "resume", "ams"]).await, 1);
     assert!(held.starts_with("HELD") && held.contains("spec.suspend of ReplicationRule orders"), "{held}");
 }
 
@@ -79,12 +79,12 @@ async fn a_refused_version_is_parked_with_its_reason_and_goes_when_told() {
     ams.edit("rules/peer-fra.yaml", "bucket: orders,", "bucket: orders, prefix: public/,");
     until("the grant is smaller", async || {
         put(fra, "probe").await;
-        json(fra, &["backlog", "--failed"]).await.as_array().is_some_and(|rows| !rows.is_empty())
+        json(fra, &["rule", "backlog", "--failed"]).await.as_array().is_some_and(|rows| !rows.is_empty())
     })
     .await;
     let id = put(fra, "a").await;
     let parked = async |key: &str| {
-        let rows = json(fra, &["backlog", "--parked"]).await;
+        let rows = json(fra, &["rule", "backlog", "--parked"]).await;
         rows.as_array().into_iter().flatten().find(|row| row["key"] == key).cloned()
     };
     until("it is parked", async || parked("a").await.is_some()).await;
@@ -101,19 +101,19 @@ async fn a_refused_version_is_parked_with_its_reason_and_goes_when_told() {
         counts.len() == 1 && counts[0].contains(r#"reason="grant""#)
     })
     .await;
-    let none = ended(&fra.cli(&["retry", "orders", "--key", "b"]).await, 1);
+    let none = ended(&fra.cli(&["rule", "retry", "orders", "--key", "b"]).await, 1);
     assert!(none.starts_with("NONE"), "{none}");
     ams.edit("rules/peer-fra.yaml", "prefix: public/,", "");
     // The grant takes effect within a moment; a version that comes before is parked once more.
     let mut has_retried = false;
     until("all arrive", async || {
-        has_retried |= fra.cli(&["retry", "orders", "--parked"]).await.status.success();
+        has_retried |= fra.cli(&["rule", "retry", "orders", "--parked"]).await.status.success();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        has_retried && fra.cli(&["backlog"]).await.status.success() && ams.s3().is_listed("a", &id).await
+        has_retried && fra.cli(&["rule", "backlog"]).await.status.success() && ams.s3().is_listed("a", &id).await
     })
     .await;
     fleet.drained(TIMEOUT).await;
-    ended(&fra.cli(&["backlog", "--parked"]).await, 0);
+    ended(&fra.cli(&["rule", "backlog", "--parked"]).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -122,15 +122,15 @@ async fn keys_written_on_both_sides_are_shown_as_conflicts() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     for site in [fra, ams] {
-        ended(&site.cli(&["suspend", "--rule", "orders"]).await, 0);
+        ended(&site.cli(&["rule", "suspend", "orders"]).await, 0);
         let is_suspended = async || site.status().await.is_ok_and(|r| r.links.iter().all(|l| l.state == "suspended"));
         until("the link is suspended", is_suspended).await;
     }
     let (earlier, later) = (put(fra, "a").await, put(ams, "a").await);
     for site in [fra, ams] {
-        ended(&site.cli(&["resume", "--rule", "orders"]).await, 0);
+        ended(&site.cli(&["rule", "resume", "orders"]).await, 0);
     }
-    let pairs = async || json(fra, &["conflicts"]).await.as_array().cloned().unwrap_or_default();
+    let pairs = async || json(fra, &["rule", "conflicts"]).await.as_array().cloned().unwrap_or_default();
     until("fra sees it", async || !pairs().await.is_empty()).await;
     let pairs = pairs().await;
     assert_eq!(pairs.len(), 1, "{pairs:?}");
@@ -139,7 +139,7 @@ async fn keys_written_on_both_sides_are_shown_as_conflicts() {
         (&earlier.into(), &later.into())
     );
     assert_eq!(pairs[0]["later"]["origin"], "ams");
-    let text = ended(&fra.cli(&["conflicts"]).await, 0);
+    let text = ended(&fra.cli(&["rule", "conflicts"]).await, 0);
     assert!(text.contains("later timestamp"), "{text}");
 }
 
@@ -173,8 +173,8 @@ async fn a_mass_of_deletes_waits_for_a_person_over_a_restart_and_other_changes_g
     assert!(status.contains("MassDelete"), "{status}");
     let (last, key) = markers.last().expect("ten");
     assert!(!ams.s3().is_listed(key, last).await, "held");
-    ended(&fra.cli(&["release", "invoices"]).await, 64);
-    let done = ended(&fra.cli(&["release", "orders"]).await, 0);
+    ended(&fra.cli(&["rule", "release", "invoices"]).await, 64);
+    let done = ended(&fra.cli(&["rule", "release", "orders"]).await, 0);
     assert!(done.starts_with("RELEASED"), "{done}");
     fleet.drained(TIMEOUT).await;
     for (id, key) in &markers {
@@ -189,7 +189,7 @@ async fn explain_says_where_each_version_is_and_why_not() {
     let fleet = Fleet::start(&["fra", "ams", "waw"], 4).await;
     let [fra, ams, waw] = &fleet.sites[..] else { unreachable!("three sites") };
     let places = async |object: &str| -> Vec<(String, String, String)> {
-        let explained = json(fra, &["explain", object]).await;
+        let explained = json(fra, &["object", "locate", object]).await;
         let of_version = |v: &serde_json::Value| v["places"].as_array().cloned().unwrap_or_default();
         let text = |p: &serde_json::Value, name: &str| p[name].as_str().unwrap_or_default().to_string();
         let places = explained["versions"].as_array().into_iter().flatten().flat_map(of_version);
@@ -199,7 +199,7 @@ async fn explain_says_where_each_version_is_and_why_not() {
     };
     put(fra, "a").await;
     fleet.drained(TIMEOUT).await;
-    let there = ended(&fra.cli(&["explain", "orders/a"]).await, 0);
+    let there = ended(&fra.cli(&["object", "locate", "orders/a"]).await, 0);
     assert!(there.starts_with("THERE"), "{there}");
     put(ams, "theirs").await;
     fleet.drained(TIMEOUT).await;
@@ -207,7 +207,7 @@ async fn explain_says_where_each_version_is_and_why_not() {
     assert_eq!(states, ["not_in_scope", "not_in_scope"], "ams brings its own to both");
 
     waw.kill().await;
-    ended(&fra.cli(&["suspend", "--peer", "ams"]).await, 0);
+    ended(&fra.cli(&["peer", "suspend", "ams"]).await, 0);
     let is_so = async || {
         let report = fra.status().await.expect("the site runs");
         report.links.iter().any(|l| l.state == "suspended") && report.peers.iter().any(|p| !p.is_up)
@@ -219,7 +219,7 @@ async fn explain_says_where_each_version_is_and_why_not() {
     assert!(found[0].2.contains("isthmus peer suspend ams"), "{found:?}");
     assert_eq!((found[1].0.as_str(), found[1].1.as_str()), ("waw", "unknown"), "nobody guesses: {found:?}");
     assert!(found[1].2.contains("unreachable"), "{found:?}");
-    ended(&fra.cli(&["explain", "orders/b"]).await, 1);
-    ended(&fra.cli(&["explain", "orders/none"]).await, 64);
-    ended(&fra.cli(&["explain", "b"]).await, 64);
+    ended(&fra.cli(&["object", "locate", "orders/b"]).await, 1);
+    ended(&fra.cli(&["object", "locate", "orders/none"]).await, 64);
+    ended(&fra.cli(&["object", "locate", "b"]).await, 64);
 }

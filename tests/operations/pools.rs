@@ -32,7 +32,7 @@ async fn isthmus(dir: &Path, line: &str, code: i32) -> String {
 
 /// Runs `isthmus storage pool` in a site's directory.
 pub async fn pool(site: &Site, line: &str, code: i32) -> String {
-    isthmus(&site.dir, &format!("store pool {line}"), code).await
+    isthmus(&site.dir, &format!("storage pool {line}"), code).await
 }
 
 pub async fn pools(site: &Site) -> Vec<PoolReport> {
@@ -47,7 +47,7 @@ fn says(output: &str, expected: &str) {
 /// Drains and removes pool 1, and deletes its drives.
 async fn retire_first_pool(site: &Site) {
     says(&pool(site, "drain 1 --wait", 0).await, "DRAINED");
-    site.until_succeeds("store pool remove 1").await;
+    site.until_succeeds("storage pool remove 1").await;
     fs::remove_dir_all(site.dir.join("drives")).unwrap();
 }
 
@@ -66,7 +66,7 @@ async fn a_replicated_store_moves_to_a_new_pool_under_load_despite_a_kill() {
     };
     more_writes().await;
     // The drain cannot finish before the kill, because it leaves the versions that the link has not sent.
-    isthmus(&fra.dir, "suspend --peer ams", 0).await;
+    isthmus(&fra.dir, "peer suspend ams", 0).await;
     more_writes().await;
     says(&pool(fra, "add --drives new/{0...3}", 0).await, "ADDED  pool 2");
     pool(fra, "drain 1", 0).await;
@@ -95,7 +95,7 @@ async fn a_replicated_store_moves_to_a_new_pool_under_load_despite_a_kill() {
 
 #[tokio::test]
 async fn plan_states_the_space_and_the_failures_that_a_layout_survives() {
-    let plan = async |line: &str, code| isthmus(Path::new("."), &format!("store plan {line}"), code).await;
+    let plan = async |line: &str, code| isthmus(Path::new("."), &format!("storage plan {line}"), code).await;
     let fields = "sets usable_bytes data_survives/drives_per_set data_survives/nodes writes_continue/drives_per_set \
                   writes_continue/nodes data_shards_while_node_down";
     for (layout, expected) in [
@@ -132,6 +132,6 @@ async fn plan_states_what_the_loss_of_a_zone_does() {
         ("4 --zones 3", "losing zone 1 stops writes"),
         ("8 --zones 3", "losing zone 1 or 2 loses data, and losing zone 3 stops writes"),
     ] {
-        says(&isthmus(Path::new("."), &format!("store plan --drives 2 --nodes {layout}"), 0).await, verdict);
+        says(&isthmus(Path::new("."), &format!("storage plan --drives 2 --nodes {layout}"), 0).await, verdict);
     }
 }

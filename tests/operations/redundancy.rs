@@ -9,7 +9,7 @@ use serde_json::json;
 use std::fs;
 use std::path::PathBuf;
 
-const HEAL_STATUS: &[&str] = &["store", "heal-status"];
+const HEAL_STATUS: &[&str] = &["storage", "status"];
 const TOLERATED: &str = "isthmus_store_tolerated_drive_failures{site=\"fra\"}";
 
 fn drive(site: &Site, slot: usize) -> PathBuf {

@@ -30,7 +30,7 @@ async fn a_site_checks_its_tiers_and_sets_rules_that_name_them() {
             format!(r#"{{"Rules": [{{"ID": "r", "Status": "Enabled", "Filter": {{}}, {action}}}]}}"#),
         )
         .unwrap();
-        site.cli(&[&["store", "lifecycle", BUCKET, "--rules", file.to_str().unwrap(), "--apply"], more].concat()).await
+        site.cli(&[&["bucket", "lifecycle", BUCKET, "--rules", file.to_str().unwrap(), "--apply"], more].concat()).await
     };
     let expires = async || {
         let held = site.s3().client.get_bucket_lifecycle_configuration().bucket(BUCKET).send().await;

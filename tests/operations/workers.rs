@@ -11,7 +11,7 @@ use storage_core::worker::{WorkerState, WorkerStatus};
 
 /// Returns the command's exit code and report, or `None` if the process does not answer.
 async fn workers(site: &Site) -> Option<(i32, WorkersReport)> {
-    let output = site.cli(&["workers", "--json"]).await;
+    let output = site.cli(&["status", "--workers", "--json"]).await;
     Some((output.status.code()?, serde_json::from_slice(&output.stdout).ok()?))
 }
 
@@ -61,7 +61,7 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
     let unreadable = site.dir.join("rules/a\u{1b}[2J\nOK.yaml");
     fs::create_dir(&unreadable).expect("create a directory");
     until("reading the resources fails", site, async || is(site, "resources", WorkerState::Failing).await).await;
-    let table = ended(&site.cli(&["workers"]).await, 1);
+    let table = ended(&site.cli(&["status", "--workers"]).await, 1);
     assert!(table.starts_with("DEGRADED  ") && table.contains("a\\u{1b}[2J\\nOK.yaml"), "{table}");
     assert!(!table.contains('\u{1b}'), "{table:?}");
 
@@ -86,7 +86,7 @@ async fn a_replicator_lists_the_workers_of_its_store_or_reports_them_as_unknown(
     assert_eq!((code, &report.store), (2, &None));
     assert!(names(&report.replicator).contains("certificate/store-client"), "{report:?}");
     assert!(names(&report.replicator).contains("proxied-reads"), "{report:?}");
-    let table = ended(&site.cli(&["workers"]).await, 2);
+    let table = ended(&site.cli(&["status", "--workers"]).await, 2);
     assert!(table.starts_with("UNKNOWN  cannot list the store's workers: ") && table.contains(&api), "{table}");
 
     store.spawn();

@@ -9,7 +9,7 @@ use serde_json::json;
 /// Runs the command with which a line of the output ends, after these words.
 async fn paste(site: &Site, output: &str, words: &str) -> String {
     let command = output.lines().find_map(|line| line.split_once(&format!("{words}isthmus "))).expect(output).1;
-    site.run(command.split(" --site").next().expect("a command"), 0).await
+    site.run(command, 0).await
 }
 
 /// Writes an object, and deletes it permanently once the peer has it.
@@ -197,7 +197,7 @@ async fn the_advice_of_a_single_bucket_works_when_pasted_and_a_dry_run_shows_its
     assert!(!at_peer.contains("run there"), "{at_peer}");
     assert_says(&ams.run("bucket show photos", 0).await, &["history days     9"]);
 
-    let command = plain.split_once("To add one, run: isthmus ").expect(&plain).1.split(" --site").next().unwrap();
+    let command = plain.split_once("To add one, run: isthmus ").expect(&plain).1;
     let refusal = fra.run(command.lines().next().unwrap(), 64).await;
     assert_says(&paste(ams, &refusal, "").await, &["REPLICATED", "Permanent deletes of versions are replicated"]);
     fra.until_prints("status", &["HEALTHY", "photos at ams: consistent"]).await;

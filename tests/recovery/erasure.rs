@@ -155,7 +155,7 @@ async fn a_peer_that_no_longer_replicates_the_bucket_is_named_even_after_its_rem
     let said = ams.run("object erase people/ann --yes", 1).await;
     assert_says(&said, &["ERASED  ams", "UNKNOWN  fra", "no longer a peer"]);
 
-    let remedy = said.split_once("no longer exist, run: isthmus ").expect(&said).1.split(" --site").next().unwrap();
+    let remedy = said.split_once("no longer exist, run: isthmus ").expect(&said).1.lines().next().unwrap();
     assert_says(&ams.run(remedy, 0).await, &["ABSENT  ams", "ASSUMED  fra: it was not checked"]);
     assert_says(&ams.run("object erase people/ann --yes --assume-erased frq", 64).await, &["no site \"frq\""]);
 }

@@ -74,7 +74,7 @@ async fn restore(site: &Site, options: &str, code: i32) -> String {
 /// Runs the first command that the output suggests.
 async fn paste(site: &Site, output: &str) -> String {
     let command = output.lines().find_map(|line| line.split_once("run: isthmus ")).expect(output).1;
-    site.run(command.split_once(" --site").expect(output).0, 0).await
+    site.run(command, 0).await
 }
 
 async fn until_report(site: &Site, holds: impl Fn(&RestoreReport) -> bool) -> RestoreReport {

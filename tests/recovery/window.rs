@@ -119,7 +119,7 @@ async fn setting_a_window_says_what_it_changes_in_each_bucket() {
     assert_says(&shorter, &["state: 1 old version (3B) will expire within 7d. 2 old versions (6B) will stay"]);
 
     let remedy = shorter.lines().find_map(|line| line.split_once("instead, run: isthmus ")).expect(&shorter).1;
-    assert_says(&fra.run(remedy.split_once(" --site").expect(remedy).0, 0).await, &["SET  the rules were applied"]);
+    assert_says(&fra.run(remedy, 0).await, &["SET  the rules were applied"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

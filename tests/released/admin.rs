@@ -18,7 +18,7 @@ use std::path::Path;
 async fn start(dir: &Path, role: &str, configuration: &str) -> (Process, Json) {
     let common = format!("admin_listen: \"127.0.0.1:0\"\nports_file: {role}.json\n");
     fs::write(dir.join(format!("{role}.yaml")), configuration.to_owned() + &common).expect("write a configuration");
-    let process = harness::spawn(dir, &[role, "--config", &format!("{role}.yaml")]);
+    let process = harness::spawn(dir, &harness::serving(role, &format!("{role}.yaml")));
     let file = dir.join(format!("{role}.json"));
     let ports = process.eventually(async || Ok(serde_json::from_slice(&fs::read(&file)?)?)).await;
     (process, ports)
@@ -44,7 +44,7 @@ pub async fn add_routes(facts: &mut Facts) {
 
     let folder = tempfile::tempdir().expect("make a directory");
     let dir = folder.path();
-    isthmus(dir, &["certs", "refs/secrets", "--trust-domain", "example.org", "--site", "fra=127.0.0.1"]);
+    isthmus(dir, &["tools", "certs", "refs/secrets", "--trust-domain", "example.org", "--site", "fra=127.0.0.1"]);
     fs::write(dir.join("secret-key"), "a-secret-key").expect("write the secret key");
     let store = |role: &str| {
         format!(

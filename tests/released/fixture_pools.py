@@ -38,7 +38,7 @@ def move_to_new_pool(site: Any) -> None:
     environment = getattr(site, "environment", None)
     for command in ("add --drives pool2/{0...3}", "drain 1 --wait", "remove 1"):
         subprocess.run(
-            [binary, "store", "pool", *command.split()], cwd=site.dir, env=environment, check=True, timeout=300
+            [binary, "storage", "pool", *command.split()], cwd=site.dir, env=environment, check=True, timeout=300
         )
     site.stop()
     shutil.rmtree(site.dir / "drives")

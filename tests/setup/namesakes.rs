@@ -15,13 +15,9 @@ fn users(pair: &Pair, name: &str, secrets: [&str; 2]) -> [Client; 2] {
         let file = pair.path(site, "input");
         let path = file.display();
         std::fs::write(&file, json!({"Version": "2012-10-17", "Statement": [allow]}).to_string()).unwrap();
-        pair.run(site, &format!("store policy add {name} {path}"), 0);
+        pair.run(site, &format!("policy add {name} {path}"), 0);
         std::fs::write(&file, secret).unwrap();
-        pair.run(
-            site,
-            &format!("store user add {name} --policy {name} --access-key {name} --secret-key-file {path}"),
-            0,
-        );
+        pair.run(site, &format!("user add {name} --policy {name} --access-key {name} --secret-key-file {path}"), 0);
         started.client(name, secret)
     })
 }
@@ -85,7 +81,7 @@ async fn object_acls_do_not_apply_to_a_namesake_until_it_inherits_them() {
     let acl = async || ann.get_object_acl().bucket("media").key("owned").send().await.expect("ann is the owner");
     until("the owned object's ACL arrives", async || format!("{:?}", acl().await).contains("ann(at ams)")).await;
 
-    pair.run("fra", "store user inherit ann", 0);
+    pair.run("fra", "user inherit ann", 0);
     assert!(pair.run("fra", "replicate media --with ams", 0).starts_with("REPLICATED"));
     assert!(has(&ann, "media", "granted").await);
 }

@@ -63,7 +63,7 @@ async fn four_nodes(dir: &Path) -> [Site; 4] {
     // The option takes precedence over the variable.
     let third = start_with_zone_variable(dir, "3", &format!("{} --zone b", lines[1]), "c").await;
     let fourth = start_with_zone_variable(dir, "4", &lines[2], "b").await;
-    succeeds(dir, "status --socket 1").await;
+    succeeds(dir, "status --site 1").await;
     [first, second, third, fourth]
 }
 
@@ -85,10 +85,10 @@ async fn put(site: &Site, key: &str) {
 /// Starts a second site, and replicates the bucket of `1/fra` with it.
 async fn peer(dir: &Path) -> Site {
     let ams = start(dir, "peer", "ams --listen 127.0.0.1:0").await;
-    let invitation = said(dir, "invite ams --socket 1/fra", 0);
+    let invitation = said(dir, "peer invite ams --site 1/fra", 0);
     let join = invitation.lines().last().unwrap().trim_start_matches("isthmus ");
-    said(dir, &format!("{join} --socket peer/ams"), 0);
-    succeeds(dir, "replicate photos --with ams --socket 1/fra").await;
+    said(dir, &format!("{join} --site peer/ams"), 0);
+    succeeds(dir, "replicate photos --with ams --site 1/fra").await;
     ams
 }
 
@@ -100,16 +100,16 @@ async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node
     let first = start(dir, "1", &format!("fra --listen 127.0.0.1:0 --bucket photos --nodes {}", addresses())).await;
     let lines = printed(&first).await;
     let [second, third, fourth] = start_others(dir, &lines).await;
-    succeeds(dir, "status --socket 1/fra").await;
-    succeeds(dir, "store nodes --config 2/fra-node2").await;
+    succeeds(dir, "status --site 1/fra").await;
+    succeeds(dir, "storage nodes --site 2/fra-node2").await;
     for file in ["store", "replicator"] {
         said(dir, &format!("check --config 1/fra/{file}.yaml"), 0);
     }
     fs::write(dir.join("secret"), "the secret of ann").unwrap();
-    said(dir, "store user add ann --policy readonly --access-key ann --secret-key-file secret --socket 1/fra", 0);
+    said(dir, "user add ann --policy readonly --access-key ann --secret-key-file secret --site 1/fra", 0);
     // At least two of these nodes forward to the primary.
     for node in [&second, &third, &fourth] {
-        for line in ["status", "store nodes", "store user show ann"] {
+        for line in ["status", "storage nodes", "user show ann"] {
             until(line, async || crate::admin_api::at_endpoint(node, line).0 == 0).await;
         }
     }
@@ -121,16 +121,16 @@ async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node
     drop(first);
     fs::remove_dir_all(dir.join("1")).unwrap();
     put(&third, "meanwhile").await;
-    fs::write(dir.join("token"), said(dir, "site 2/fra-node2 --print-token", 0)).unwrap();
+    fs::write(dir.join("token"), said(dir, "serve 2/fra-node2 --print-token", 0)).unwrap();
     let first = start(dir, "1", "fra --token-file ../token --node node1 --listen 127.0.0.1:0").await;
-    succeeds(dir, "store heal-status --socket 1/fra").await;
+    succeeds(dir, "storage status --site 1/fra").await;
     assert_eq!(arrives(&first.s3, "meanwhile").await, b"meanwhile");
 
     let (client, secret) = (first.s3.clone(), first.secret_key.clone());
     first.kill().await;
     first.clear_log();
-    let _service = harness::spawn(&dir.join("1"), &["site", "--config", "fra/store.yaml"]);
-    succeeds(dir, "store heal-status --socket 1/fra").await;
+    let _service = harness::spawn(&dir.join("1"), &["serve", "--config", "fra/store.yaml"]);
+    succeeds(dir, "storage status --site 1/fra").await;
     assert_eq!(arrives(&client, "meanwhile").await, b"meanwhile");
     assert!(!first.log().contains(&secret));
 
@@ -152,8 +152,8 @@ async fn a_token_sets_up_the_nodes_of_a_pool_that_was_added_to_the_configuration
     let pools = serde_json::json!([{ "id": 3, "members": members, "drives_per_node": 2, "parity": 3 }]);
     let section = format!("\ncluster:\n  drives_per_node: 1\n  pools: {pools}\n");
     harness::rewrite(&dir.join("1/fra/store.yaml"), "\ncluster:\n", &section);
-    fs::write(dir.join("token"), said(dir, "site 1/fra --print-token", 0)).unwrap();
-    assert!(said(dir, "site new --token-file token --node node5", 64).contains("which is 2"));
+    fs::write(dir.join("token"), said(dir, "serve 1/fra --print-token", 0)).unwrap();
+    assert!(said(dir, "serve new --token-file token --node node5", 64).contains("which is 2"));
 
     let mut nodes = vec![start(dir, "1", &line).await];
     for n in 2..=8 {
@@ -161,8 +161,8 @@ async fn a_token_sets_up_the_nodes_of_a_pool_that_was_added_to_the_configuration
         let line = format!("fra --token-file ../token --node node{n} --listen 127.0.0.1:0{drives}");
         nodes.push(start(dir, &n.to_string(), &line).await);
     }
-    succeeds(dir, "store nodes --config 8/fra").await;
-    let table = isthmus(dir, &["store", "nodes", "--config", "8/fra"]).stdout;
+    succeeds(dir, "storage nodes --site 8/fra").await;
+    let table = isthmus(dir, &["storage", "nodes", "--site", "8/fra"]).stdout;
     assert!(String::from_utf8_lossy(&table).contains("3006,3007"));
     assert_eq!(storage_drive::folder::inspect(&dir.join("8/b")).unwrap().parity, 3);
     put(&nodes[7], "key").await;
@@ -178,13 +178,13 @@ async fn a_converted_site_keeps_its_objects_keys_and_peers() {
     let single = start(dir, "1", &line).await;
     let ams = peer(dir).await;
     put(&single, "before").await;
-    succeeds(dir, "store heal-status --socket 1/fra").await;
+    succeeds(dir, "storage status --site 1/fra").await;
     let secret = single.secret_key.clone();
     let line = format!("{line} --nodes {}", addresses());
-    assert!(said(dir, &format!("site {line} --convert"), 64).contains("already running"));
+    assert!(said(dir, &format!("serve {line} --convert"), 64).contains("already running"));
     drop(single);
-    assert!(said(dir, &format!("site {line}"), 64).contains("add --convert"));
-    assert!(said(dir, &format!("site {line},127.0.0.1:1 --convert"), 64).contains("divided equally"));
+    assert!(said(dir, &format!("serve {line}"), 64).contains("add --convert"));
+    assert!(said(dir, &format!("serve {line},127.0.0.1:1 --convert"), 64).contains("divided equally"));
     let keys = format!("first:{}=", "A".repeat(43));
     fs::write(dir.join("1/fra/keys"), &keys).unwrap();
     harness::rewrite(&dir.join("1/fra/site.yaml"), "\nstore:\n", "\nstore:\n  encryption_keys_file: keys\n");
@@ -192,7 +192,7 @@ async fn a_converted_site_keeps_its_objects_keys_and_peers() {
     let first = start(dir, "1", &format!("{line} --convert")).await;
     let lines = printed(&first).await;
     for (drive, error) in [("drives/2", "but drive 1 belongs here"), ("drives/9", "expected drive 1")] {
-        assert!(said(dir, &format!("site {}", lines[0].replace("drives/1", drive)), 64).contains(error));
+        assert!(said(dir, &format!("serve {}", lines[0].replace("drives/1", drive)), 64).contains(error));
     }
     let [second, third, fourth] = start_others(dir, &lines).await;
     assert_eq!(fs::read_to_string(dir.join("1/fra-node4/keys")).unwrap(), keys);
@@ -201,7 +201,7 @@ async fn a_converted_site_keeps_its_objects_keys_and_peers() {
     put(&ams, "in").await;
     assert_eq!(arrives(&ams.s3, "out").await, b"out");
     assert_eq!(arrives(&fourth.s3, "in").await, b"in");
-    succeeds(dir, "store nodes --config 1/fra/store.yaml").await;
+    succeeds(dir, "storage nodes --site 1/fra/store.yaml").await;
 }
 
 #[tokio::test]
@@ -214,7 +214,7 @@ async fn wrong_tokens_and_member_lists_are_refused_and_write_nothing() {
         drop(start(dir, machine, &line).await);
     }
     let [token, other] =
-        ["1", "other"].map(|at| said(dir, &format!("site {at}/fra --print-token"), 0).trim().to_owned());
+        ["1", "other"].map(|at| said(dir, &format!("serve {at}/fra --print-token"), 0).trim().to_owned());
     assert_eq!(NodeToken::read(&token).unwrap().settings["parity"], 1);
     let (head, tail) = token.split_at(80);
     for copied in [format!("\u{feff} '{head}\r\n  {tail}'\n"), format!("ISTHMUS_NODE_TOKEN={token} isthmus serve fra")]
@@ -252,12 +252,12 @@ async fn wrong_tokens_and_member_lists_are_refused_and_write_nothing() {
         (format!("new --nodes {nodes} --listen 127.0.0.1:0 --drives d d"), "--drives: the drive"),
         (format!("new --nodes {nodes} --convert"), "no site to convert"),
     ] {
-        let message = said(dir, &format!("site {line}"), 64);
+        let message = said(dir, &format!("serve {line}"), 64);
         assert!(message.contains(error) && !message.contains(head), "{line}: {message}");
         assert!(files(dir) == before && !dir.join("new").exists(), "{line} has written something");
     }
     let mut command = harness::command();
-    let output = command.current_dir(dir).args(["site", "1/fra"]).env("ISTHMUS_NODE_TOKEN", other).output().unwrap();
+    let output = command.current_dir(dir).args(["serve", "1/fra"]).env("ISTHMUS_NODE_TOKEN", other).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("another store"));
 }
 

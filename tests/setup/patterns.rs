@@ -20,7 +20,7 @@ async fn a_pattern_grants_writes_reads_and_comparisons_except_in_the_audit_bucke
     create(&fra, "team-a", "first").await;
     assert_contains(&pair.run("fra", "replicate team-a --to ams", 0), &["REPLICATED"]);
     assert!(has(&ams, "team-a", "first").await);
-    assert_contains(&pair.run("fra", "verify team-a-to-ams", 0), &["EQUAL"]);
+    assert_contains(&pair.run("fra", "rule verify team-a-to-ams", 0), &["EQUAL"]);
     assert_contains(&pair.run("ams", "replicate team-a --from fra --version-deletes", 64), &["would override"]);
     assert_eq!(fs::read_to_string(pair.path("ams", PEER)).unwrap(), peer, "the pattern is enough");
 
@@ -44,7 +44,7 @@ async fn a_pattern_grants_writes_reads_and_comparisons_except_in_the_audit_bucke
         until(&refusal, async || pair.output("fra", "status -o json").contains(&refusal)).await;
         assert!(!has(&ams, bucket, "of-fra").await && !has(&fra, bucket, "of-ams").await, "{bucket}");
     }
-    let plan = pair.output("fra", "failover-plan --peer ams -o json");
+    let plan = pair.output("fra", "failover plan ams -o json");
     assert_contains(&plan, &["no grant for bucket team-audit", "no grant for bucket other"]);
     assert!(!plan.contains("no grant for bucket team-b"), "{plan}");
 

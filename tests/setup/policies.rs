@@ -46,7 +46,7 @@ async fn a_policy_warning_reaches_the_administrator_wherever_the_policy_is_set()
     };
 
     fs::write(dir.join("policy.json"), deny_delete().to_string()).unwrap();
-    let added = isthmus(dir, &["store", "policy", "add", "added", "policy.json"]);
+    let added = isthmus(dir, &["policy", "add", "added", "policy.json"]);
     assert!(added.status.success() && String::from_utf8_lossy(&added.stderr).contains(REMEDY), "{added:?}");
     let mut of_bucket = deny_delete();
     of_bucket["Statement"]["Principal"] = "*".into();
@@ -95,7 +95,7 @@ async fn only_allowed_buckets_use_a_notification_target_also_after_access_is_wit
 
     harness::rewrite(&dir.join("fra/site.yaml"), "'team-*'", "team-b");
     let is_withdrawn = || fs::read_to_string(dir.join("log")).unwrap().contains("not in allowed_buckets");
-    let has_consumer = || String::from_utf8_lossy(&isthmus(dir, &["store", "consumers"]).stdout).contains("team-a");
+    let has_consumer = || String::from_utf8_lossy(&isthmus(dir, &["bucket", "consumers"]).stdout).contains("team-a");
     until("the change is applied without a restart", async || is_withdrawn()).await;
     until("no events of the bucket are kept", async || !has_consumer()).await;
     subscribe("team-a").await.expect_err("access was withdrawn");

@@ -48,8 +48,8 @@ async fn files_are_private_and_those_of_an_earlier_release_are_restricted() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, site) = (dir.path(), dir.path().join("fra"));
     let (child, log) = start(dir).await;
-    assert!(isthmus(dir, &["store", "user", "add", "ann"]).status.success());
-    assert!(isthmus(dir, &["invite", "ams"]).status.success());
+    assert!(isthmus(dir, &["user", "add", "ann"]).status.success());
+    assert!(isthmus(dir, &["peer", "invite", "ams"]).status.success());
     drop(child);
     assert_eq!(mode(&site), 0o700);
     for file in files(&site) {

@@ -1,4 +1,4 @@
-//! Tests `isthmus replicate`, `leave`, `status` and `failover` between two real sites, with the commands in different
+//! Tests `isthmus replicate`, `peer remove`, `status` and `failover` between two real sites, with the commands in different
 //! orders.
 use super::{Site, until};
 use crate::harness::pair::{
@@ -123,7 +123,7 @@ async fn sites_with_awkward_names_replicate_again_after_leaving() {
     }
     pair.run("fra", &format!("replicate true --to {long}"), 64);
 
-    pair.run("fra", &format!("leave {long}"), 0);
+    pair.run("fra", &format!("peer remove {long}"), 0);
     put(&fra, &bucket, "of-fra").await;
     put(&ams, &bucket, "of-ams").await;
     pair.join(&long);
@@ -160,9 +160,9 @@ fn add_user(pair: &Pair, site: &str, name: &str, secret: &str) {
         {"Effect": "Allow", "Action": ["s3:CreateBucket", "s3:PutBucket*"], "Resource": "arn:aws:s3:::*"}]});
     fs::write(pair.path(site, "policy.json"), policy.to_string()).unwrap();
     fs::write(pair.path(site, "secret"), secret).unwrap();
-    pair.run(site, &format!("store policy add {name} {site}/site/policy.json"), 0);
+    pair.run(site, &format!("policy add {name} {site}/site/policy.json"), 0);
     let key = format!("--access-key {name} --secret-key-file {site}/site/secret");
-    pair.run(site, &format!("store user add {name} --policy {name} {key}"), 0);
+    pair.run(site, &format!("user add {name} --policy {name} {key}"), 0);
 }
 
 async fn encrypt_by_default(client: &Client, bucket: &str, key: &str) {
@@ -226,8 +226,8 @@ async fn a_created_bucket_is_ready_for_failover_also_with_the_store_in_its_own_p
     create(&user(&pair.fra, "blue"), "of-blue", "k").await;
     assert_contains(&pair.run("fra", "replicate of-blue --to ams", 0), &["\"blue\", is not a user at ams"]);
 
-    pair.run("ams", "store user disable red", 0);
-    let gaps = pair.run("fra", "failover --dry-run --peer ams", 1);
+    pair.run("ams", "user disable red", 0);
+    let gaps = pair.run("fra", "failover plan ams", 1);
     assert!(
         gaps.contains("no rule of this site sends") && !gaps.contains("green") && !gaps.contains("key shared"),
         "{gaps}"
@@ -243,18 +243,17 @@ async fn a_created_bucket_is_ready_for_failover_also_with_the_store_in_its_own_p
         "no rule replicates bucket teams",
     ];
     assert_contains(&gaps, &expected);
-    pair.run("ams", "store user enable red", 0);
+    pair.run("ams", "user enable red", 0);
 
     // A policy enters an existing bucket only with the consent of its site, and applies at once.
     let refusal = pair.run("fra", "replicate vault --to ams --copy-settings", 64);
     assert!(!pair.run("ams", last_command(&refusal), 0).contains("Bucket settings"));
     assert!(!has(&red_at_ams, "vault", "private").await);
-    let gaps = pair.run("fra", "failover --dry-run --peer ams", 1);
+    let gaps = pair.run("fra", "failover plan ams", 1);
     assert!(!gaps.contains("of bucket vault") && !gaps.contains("key red"), "{gaps}");
 
     pair.ams.kill().await;
-    until("the gaps are unknown", async || pair.output("fra", "failover --dry-run --peer ams").contains("UNCHECKED"))
-        .await;
+    until("the gaps are unknown", async || pair.output("fra", "failover plan ams").contains("UNCHECKED")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

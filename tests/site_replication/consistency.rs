@@ -69,7 +69,7 @@ async fn a_blocker_is_named_and_skipped_and_the_survivor_remembers_each_state() 
     fra.until_metrics(&[r#"bucket="table",peer="ams",state="Waiting"} 1"#]).await;
     assert!(!ams.has("table", "commit").await);
     let command = status.lines().find_map(|line| line.split_once("arrives: isthmus ")).expect(&status).1;
-    fra.run(command.split(" --site").next().unwrap(), 0).await;
+    fra.run(command, 0).await;
     ams.until_has("table", "commit").await;
     until_states([fra, ams], &[("other", "Consistent"), ("table", "Skipped")]).await;
     fra.until_degraded("table at ams is not consistent").await;

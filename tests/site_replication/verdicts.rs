@@ -190,7 +190,7 @@ async fn members_show_their_settings_accounts_roles_and_excluded_buckets() {
 
     ams.run("failover allow fra --exclude scratch", 0).await;
     fra.run("failover allow ams --exclude scratch", 0).await;
-    sites.switch(fra, "--peer ams").await;
+    sites.switch(fra, "ams").await;
     until_view(ams, &["HEALTHY", "ROLE group site", "ams (this site) healthy active", "fra healthy standby"]).await;
 }
 

@@ -70,7 +70,7 @@ pub async fn serves_its_own_class_over_tls_and_changes_its_leader(clusters: &Clu
 
     let any = "127.0.0.1:0";
     configure(site, "replicator", json!({"peer_listen": any, "admin_listen": any, "admin_socket": "standby.sock"}));
-    let standby = Process::new(&site.dir, &["replicator", "--config", "replicator.yaml"]);
+    let standby = Process::new(&site.dir, &["serve", "--only", "replicator", "--config", "replicator.yaml"]);
     let _standby = standby.logging_to(site.dir.join("standby.log")).spawned();
     site.processes[0].kill().await;
     let authority = issue_certificate(site);

@@ -93,7 +93,7 @@ def measure_reports(column: Column, source: Isthmus) -> None:
         metrics = request(source.first, "GET", "/metrics", port=ADMIN_PORT)
     column.add("Metric series", sum(not line.startswith("#") for line in metrics.splitlines()))
     with timed(column, "`status`"):
-        status = run(source.binary, "status", "--socket", source.first.data / "admin.sock", check=False)
+        status = run(source.binary, "status", "--site", source.first.data / "admin.sock", check=False)
     column.add("Lines of `status`", len(status.splitlines()))
     column.add("Health", next((word for word in status.split() if word in ("HEALTHY", "DEGRADED")), "unknown"))
 

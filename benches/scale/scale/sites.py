@@ -130,7 +130,7 @@ class Isthmus(Site):
 
     def start(self) -> None:
         for node in self.nodes:
-            node.start(self.binary, "site", "--config", node.data / self._config)
+            node.start(self.binary, "serve", "--config", node.data / self._config)
 
     def wait_until_ready(self) -> None:
         for node in self.nodes:
@@ -140,7 +140,7 @@ class Isthmus(Site):
             log(f"  {primary} is the primary of {self.name}.")
 
     def primary(self) -> str:
-        report = self.first.run(self.binary, "store", "nodes", "--config", self.first.data / self._config, "-o", "json")
+        report = self.first.run(self.binary, "storage", "nodes", "--site", self.first.data / self._config, "-o", "json")
         return str(json.loads(report)["primary"])
 
     def stop(self) -> None:
@@ -162,7 +162,7 @@ def start_isthmus(
     """Starts sites that are all peers of each other, without buckets or rules."""
     sites = [Isthmus(lab, name, nodes, binary, has_postgres) for name in NAMES[:count]]
     addresses = (f"--site={site.name}={site.first.address},127.0.0.1,localhost" for site in sites)
-    run(binary, "certs", lab.data / "certs", "--trust-domain", TRUST_DOMAIN, *addresses)
+    run(binary, "tools", "certs", lab.data / "certs", "--trust-domain", TRUST_DOMAIN, *addresses)
     for site in sites:
         site.configure(store or {}, replicator or {})
         site.connect([peer for peer in sites if peer is not site], grants)

@@ -42,7 +42,7 @@ def await_buckets(site: Site, count: int) -> None:
 
 
 def await_health(site: Isthmus) -> None:
-    status = partial(run, site.binary, "status", "--socket", site.first.data / "admin.sock")
+    status = partial(run, site.binary, "status", "--site", site.first.data / "admin.sock")
     wait(f"{site.name} is healthy", lambda: "MEMBER" in status(), WAIT_SECONDS, 1)
 
 

@@ -103,7 +103,7 @@ class Workstation:
     def isthmus(self, *arguments: str) -> str:
         keys = (f"ISTHMUS_ACCESS_KEY={self._keys.access_key}", f"ISTHMUS_SECRET_KEY={self._keys.secret_key}")
         with forwarded(self._site, self._target, 9000) as address:
-            command = (str(Build("current").binary), *arguments, "--endpoint", f"https://{address}")
+            command = (str(Build("current").binary), *arguments, "--site", f"https://{address}")
             return run("env", *keys, f"AWS_CA_BUNDLE={self._site.ca_file}", *command)
 
     def request(self, method: str, route: str, body: Json | None = None) -> str:

@@ -80,7 +80,7 @@ def uninstall_keeping_data(site: Site) -> None:
 
 def uninstall(site: Site) -> None:
     for peer in site.kube.items("peers"):
-        site.isthmus("leave", peer["metadata"]["name"])
+        site.isthmus("peer", "remove", peer["metadata"]["name"])
     site.kube.delete(KINDS_WITH_FINALIZERS, "--all")
     if site.options.installer == "helm":
         helm(site, "uninstall", RELEASE, "--wait", TIMEOUT)

@@ -36,7 +36,7 @@ def rule_to(peer: Site) -> str:
 
 
 def invite(host: Site, guest: Site) -> str:
-    return str(re.findall(r"isthmus1-[\w-]+", host.isthmus("invite", guest.name))[0])
+    return str(re.findall(r"isthmus1-[\w-]+", host.isthmus("peer", "invite", guest.name))[0])
 
 
 class Mesh:
@@ -87,7 +87,7 @@ class Mesh:
         parallel(Site.wait_rollout, others)
         for host, guest in itertools.combinations(self.sites, 2):
             if host is not first:
-                guest.isthmus("join", invite(host, guest))
+                guest.isthmus("peer", "join", invite(host, guest))
             self._replicate(host, guest)
         # The first site relayed until the others were connected. The scenarios expect each site to send its own writes.
         for site in others:

@@ -46,7 +46,7 @@ def rebuild_drive(site: LocalSite, prometheus: Prometheus) -> bool:
     drive = site.directory / "drives/1"
     run("find", drive, "-mindepth", "1", "-delete", check=False)
     wait("the drive is formatted", (drive / "log").exists, TIMEOUT_SECONDS, interval=0.2)
-    wait("the drive is rebuilt", lambda: site.isthmus("store", "heal-status"), TIMEOUT_SECONDS, interval=0.5)
+    wait("the drive is rebuilt", lambda: site.isthmus("storage", "status"), TIMEOUT_SECONDS, interval=0.5)
     return metrics.has_data(prometheus, metrics.REBUILD_PROGRESS)
 
 

@@ -55,7 +55,7 @@ def check_accounts(mesh: Mesh, site: Site) -> None:
     expect(bucket.get_status(key) == 403, "a user without a policy can read")
     admin.mc("admin", "policy", "attach", "site", "readonly", "--user", "ann")
     wait("the policy lets the user read", lambda: bucket.get_status(key) == 200)
-    expect("ann" in admin.isthmus("store", "user", "list"), "the CLI does not list the user that mc added")
+    expect("ann" in admin.isthmus("user", "list"), "the CLI does not list the user that mc added")
     expect_refusal(lambda: Workstation(site, ann).isthmus("status"), "admin:ServerInfo")
     admin.mc("admin", "user", "remove", "site", "ann")
     wait("the removed user is denied", lambda: bucket.get_status(key) == 403)

@@ -55,7 +55,7 @@ def expect_no_start_without_the_drives(site: Site) -> None:
     """Starts four nodes of which only the first has its drive. They must not begin with an empty store."""
     installer.apply(site)
     reason = "drives needed to convert the store"
-    wait("the nodes ask for the drives", lambda: reason in site.isthmus("store", "nodes", check=False))
+    wait("the nodes ask for the drives", lambda: reason in site.isthmus("storage", "nodes", check=False))
     expect(not any(map(is_ready, site.pods("store"))), "a store pod is Ready without the drives")
     follow_manual(site, step=2)
     site.kube.delete("pvc", *(f"drive-0-isthmus-store-{node}" for node in (1, 2, 3)))

@@ -122,12 +122,12 @@ def one_endpoint(mesh: Mesh) -> None:
         wait("HAProxy answers", bucket.versions)
         writing = pool.submit(write, mesh, bucket, stop)
         try:
-            first.isthmus("failover", "switch", "--peer", second.name)
+            first.isthmus("failover", "switch", second.name)
             wait(f"{SERVICE} has no endpoints at the standby", lambda: not has_endpoints(first))
             expect(all(map(is_ready, first.pods("store") + first.pods("replicator"))), "the standby is not Ready")
             chart = str(REPOSITORY / "manifests/chart")
             installer.helm(first, "upgrade", installer.RELEASE, chart, "--reuse-values", "--wait", TIMEOUT)
-            second.isthmus("failover", "switch", "--peer", first.name)
+            second.isthmus("failover", "switch", first.name)
             wait(f"{SERVICE} has endpoints again", partial(has_endpoints, first))
         finally:
             stop.set()

@@ -68,4 +68,4 @@ def external_store(mesh: Mesh) -> None:
         site.kube.delete(REPLICATOR_POD)
         site.wait_rollout()
     mesh.settle()
-    site.isthmus("verify", rule_name(peer))
+    site.isthmus("rule", "verify", rule_name(peer))

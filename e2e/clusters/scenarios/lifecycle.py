@@ -28,7 +28,7 @@ def install(mesh: Mesh) -> None:
     for site, client in clients.items():
         client.expect_no_errors()
         site.kube.wait_condition(SITE, "Healthy")
-        site.isthmus("verify", rule_name(mesh.peers(site)[0]))
+        site.isthmus("rule", "verify", rule_name(mesh.peers(site)[0]))
         for pod in site.pods("store") + site.pods("replicator"):
             restarts = sum(container["restartCount"] for container in pod["status"]["containerStatuses"])
             expect(restarts == 0, f"{pod['metadata']['name']} at site {site.name} restarted {restarts} times")

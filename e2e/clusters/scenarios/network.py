@@ -9,7 +9,7 @@ from harness.mesh import Mesh
 def link_measurement(mesh: Mesh) -> None:
     """Run `isthmus peer explain` in an unprivileged pod, with and without `--measure`."""
     site, peer = mesh.sites[:2]
-    explain = ("explain", "--peer", peer.name)
+    explain = ("peer", "explain", peer.name)
     wait("the explanation describes the network", lambda: "NETWORK" in site.isthmus(*explain))
     link = json.loads(site.isthmus(*explain, "--measure", "6", "--output", "json"))
     expect(link["sent_bytes_per_second"] and link["round_trip_ms"], f"the link was not measured: {link}")

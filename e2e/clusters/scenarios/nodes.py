@@ -28,7 +28,7 @@ def placement(site: Site, component: str) -> dict[str, str]:
 
 def primary(site: Site) -> str:
     """Waits until all nodes are healthy, and returns the name of the primary's pod."""
-    report = wait("all nodes are healthy", lambda: site.isthmus("store", "nodes", "-o", "json"))
+    report = wait("all nodes are healthy", lambda: site.isthmus("storage", "nodes", "-o", "json"))
     return str(json.loads(report)["primary"])
 
 
@@ -37,7 +37,7 @@ def primary_on_own_worker(site: Site) -> tuple[str, str]:
     taken = {site.cluster.control_plane, *placement(site, "replicator").values()}
     pod, node = next((pod, node) for pod, node in placement(site, "store").items() if node not in taken)
     if primary(site) != pod:
-        site.isthmus("store", "move-primary", pod)
+        site.isthmus("storage", "move-primary", pod)
     return pod, node
 
 
@@ -66,7 +66,7 @@ def nodes_install(mesh: Mesh) -> None:
     mesh.install()
     site = mesh.sites[0]
     expect(sorted(placement(site, "store").values()) == site.cluster.nodes, "the store does not have one pod per node")
-    table = site.kube.kubectl("exec", STORE_POD, "--", "isthmus", "store", "nodes")
+    table = site.kube.kubectl("exec", STORE_POD, "--", "isthmus", "storage", "nodes")
     expect(table.count("follower") == 3, f"expected three followers:\n{table}")
     mesh.write(site, LARGE_BYTES)
     upgrade = ("upgrade", installer.RELEASE, str(REPOSITORY / "manifests/chart"), "--reuse-values")

@@ -87,7 +87,7 @@ def failover(mesh: Mesh) -> None:
         primary.wait_healthy()
     mesh.checker.reread(primary.name)
     mesh.settle()
-    standby.isthmus("verify", rule_name(primary))
+    standby.isthmus("rule", "verify", rule_name(primary))
     with mesh.load(primary) as clients:
         clients[primary].wait_for_writes()
     clients[primary].expect_no_errors()

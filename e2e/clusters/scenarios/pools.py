@@ -43,7 +43,7 @@ def upgrade(site: Site, option: str) -> None:
 
 
 def pool(site: Site, number: int) -> Json:
-    listed = json.loads(site.isthmus("store", "pool", "list", "-o", "json"))["pools"]
+    listed = json.loads(site.isthmus("storage", "pool", "list", "-o", "json"))["pools"]
     return next((entry for entry in listed if entry["id"] == number), {})
 
 
@@ -73,7 +73,7 @@ def add_pool(mesh: Mesh, site: Site) -> None:
 def drain_with_crash(mesh: Mesh, site: Site) -> None:
     with mesh.load() as clients:
         pod = site.kube.get("pod", primary(site) if site.options.nodes > 1 else "isthmus-store-0")
-        site.isthmus("store", "pool", "drain", "1")
+        site.isthmus("storage", "pool", "drain", "1")
         before = pool(site, 1)
         crash(site, pod)
         mesh.report.add("NOTE", f"Before the kill, pool 1 was {before['state']}: {before.get('drain')}.")
@@ -82,13 +82,13 @@ def drain_with_crash(mesh: Mesh, site: Site) -> None:
 
 
 def removed_nodes(site: Site) -> int:
-    nodes = json.loads(site.isthmus("store", "nodes", "-o", "json"))["nodes"]
+    nodes = json.loads(site.isthmus("storage", "nodes", "-o", "json"))["nodes"]
     return sum(node["role"] == "removed" for node in nodes)
 
 
 def retire_pool(mesh: Mesh, site: Site) -> None:
     with mesh.load() as clients:
-        site.isthmus("store", "pool", "remove", "1")
+        site.isthmus("storage", "pool", "remove", "1")
         if site.options.nodes > 1:
             wait("the nodes of pool 1 have left", lambda: removed_nodes(site) == site.options.nodes)
         upgrade(site, "--set=pools.1.retired=true")

@@ -41,7 +41,7 @@ def replace_volumes(site: Site, pod: str, *claims: str) -> None:
 
 
 def wait_redundant(site: Site) -> None:
-    wait(f"the drives of site {site.name} are rebuilt", lambda: site.isthmus("store", "heal-status"), interval=3)
+    wait(f"the drives of site {site.name} are rebuilt", lambda: site.isthmus("storage", "status"), interval=3)
     for condition in ("DrivesOnline", "FullyRedundant", "Healthy"):
         site.kube.wait_condition(SITE, condition)
 

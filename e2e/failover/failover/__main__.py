@@ -42,7 +42,7 @@ class Measurement:
     def switch(self, first: Site, second: Site, rounds: int) -> None:
         with running(self._clients) as loads:
             for old, new in [(first, second), (second, first)] * rounds:
-                old.isthmus("failover", "switch", "--peer", new.name)
+                old.isthmus("failover", "switch", new.name)
                 wait_for_writes(loads)
         self._record(f"{rounds} switches there and back", loads, SWITCH_PAUSE_SECONDS)
         self._check("writes lost in the switches", len(self._written - first.s3.listing("")))

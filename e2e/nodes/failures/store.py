@@ -65,7 +65,7 @@ class Node:
             drive.mkdir(parents=True)
 
     def start(self) -> None:
-        self.spawn(BINARY, "store", "--config", self.config)
+        self.spawn(BINARY, "serve", "--only", "store", "--config", self.config)
 
     def spawn(self, *command: str | Path) -> None:
         with self.data.with_suffix(".log").open("ab") as log:
@@ -104,7 +104,7 @@ class Node:
         run(*f"tc -n {self.name} qdisc replace dev eth0 root {queue}".split())
 
     def command(self, name: str) -> str:
-        return run(BINARY, "store", name, "--config", self.config, "-o", "json", timeout=TIMEOUT_SECONDS)
+        return run(BINARY, "storage", name, "--site", self.config, "-o", "json", timeout=TIMEOUT_SECONDS)
 
     def is_ready(self) -> bool:
         try:
@@ -133,7 +133,16 @@ class Store:
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
         (directory / "secret-key").write_text(SECRET_KEY)
-        run(BINARY, "certs", directory / "certs", "--trust-domain", "example.org", "--site", "test=store.example.org")
+        run(
+            BINARY,
+            "tools",
+            "certs",
+            directory / "certs",
+            "--trust-domain",
+            "example.org",
+            "--site",
+            "test=store.example.org",
+        )
         for node in self.nodes:
             node.configure(directory, self.nodes, self.drives_per_node)
 

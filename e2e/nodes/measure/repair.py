@@ -90,7 +90,17 @@ def scrub(links: "Links") -> None:
     for node in links.store.nodes:
         node.stop(signal.SIGTERM)
     for node in links.store.nodes:
-        node.spawn("env", f"LD_PRELOAD={library}", f"CLOCK_OFFSETS={offsets}", BINARY, "store", "--config", node.config)
+        node.spawn(
+            "env",
+            f"LD_PRELOAD={library}",
+            f"CLOCK_OFFSETS={offsets}",
+            BINARY,
+            "serve",
+            "--only",
+            "store",
+            "--config",
+            node.config,
+        )
     links.primary, links.entry, *links.others = links.store.restore()
     until_healed(links.primary)
     time.sleep(FIRST_PASS_SECONDS)

@@ -84,7 +84,7 @@ def start_single(node: Node, drives: int, binary: Path) -> list[Node]:
     del config["cluster"]
     config["store"]["drives"] = list(map(str, node.drives))
     node.config.write_text(json.dumps(config))
-    node.spawn(binary, "store", "--config", node.config)
+    node.spawn(binary, "serve", "--only", "store", "--config", node.config)
     wait("the store accepts writes", partial(accepts, node, "PUT", "/plain/probe"), 60, 0.2)
     return [node]
 

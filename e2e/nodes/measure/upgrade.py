@@ -72,7 +72,7 @@ class Client:
 def restart(node: Node, binary: Path) -> None:
     started = time.monotonic()
     node.stop(signal.SIGTERM)
-    node.spawn(binary, "store", "--config", node.config)
+    node.spawn(binary, "serve", "--only", "store", "--config", node.config)
     wait(f"{node.name} is ready", node.is_ready, 3 * TIMEOUT_SECONDS, 0.2)
     log(f"  {node.name} runs {binary} after {time.monotonic() - started:.1f} s")
 
@@ -80,7 +80,7 @@ def restart(node: Node, binary: Path) -> None:
 def upgrade(store: Store, old: Path, pause_seconds: float, client_count: int) -> None:
     with empty_drives(store, "upgrade") as directory:
         for node in store.nodes:
-            node.spawn(old, "store", "--config", node.config)
+            node.spawn(old, "serve", "--only", "store", "--config", node.config)
         store.restore()
         config = directory / "haproxy.cfg"
         config.write_text(BALANCER + "".join(f"  server {node.name} {node.address}:9000\n" for node in store.nodes))

@@ -57,7 +57,7 @@ class Machine(Node):
     def start(self, *options: str | Path) -> None:
         run("ip", "link", "set", self.name, "master", "br0")
         keys = ("ISTHMUS_ACCESS_KEY=test", f"ISTHMUS_SECRET_KEY={SECRET_KEY}")
-        self.spawn("env", *keys, self.binary, "site", self.home, "--listen", f"{self.address}:9000", *options)
+        self.spawn("env", *keys, self.binary, "serve", self.home, "--listen", f"{self.address}:9000", *options)
 
     def cut_power(self) -> bool:
         """Stops without a last packet, and drops what was not synced. Returns whether a file was lost that way."""

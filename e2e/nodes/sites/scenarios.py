@@ -41,7 +41,7 @@ def lose(site: Site, node: Machine) -> None:
     for other in others(site, node):
         verdict = other.isthmus("status", check=False).splitlines()[0]
         expect(f"{node.name} is down" in verdict, f"{other.name} does not name the cause: {verdict}")
-    expect(f"{node.address}:" not in survivor.isthmus("invite", "waw"), "a new peer is sent to the lost node")
+    expect(f"{node.address}:" not in survivor.isthmus("peer", "invite", "waw"), "a new peer is sent to the lost node")
     node.discard_disk()
     node.insert_disk(site.directory)
     site.enter(node, survivor)

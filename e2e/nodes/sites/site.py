@@ -53,7 +53,7 @@ class Site:
         for node in self.nodes[1:]:
             self.enter(node, first)
         self.wait_healthy()
-        self.peer.isthmus("join", first.isthmus("invite", "ams").split()[-1])
+        self.peer.isthmus("peer", "join", first.isthmus("peer", "invite", "ams").split()[-1])
         first.isthmus("replicate", REPLICATED, "--with", "ams")
         rule = first.home / f"rules/{REPLICATED}-to-ams.yaml"
         wait("the rule is written", rule.exists, 30, 0.1)
@@ -62,7 +62,7 @@ class Site:
         run("sync", rule)
 
     def enter(self, node: Machine, running: Machine) -> None:
-        token = wait("a token is printed", lambda: running.isthmus("site", ".", "--print-token"), 30, 0.2)
+        token = wait("a token is printed", lambda: running.isthmus("serve", ".", "--print-token"), 30, 0.2)
         node.start("--token", token.strip(), "--node", node.name)
 
     def wait_healthy(self) -> None:
@@ -72,11 +72,11 @@ class Site:
             wait(f"{machine.name} is healthy", partial(machine.isthmus, "status"), 90, 0.3)
 
     def lead(self, node: Machine) -> None:
-        wait(f"{node.name} is the primary", lambda: node.isthmus("store", "move-primary", node.name), 60, 0.5)
+        wait(f"{node.name} is the primary", lambda: node.isthmus("storage", "move-primary", node.name), 60, 0.5)
         self.wait_healthy()
 
     def primary(self, asked: Machine) -> str | None:
-        name: str | None = json.loads(asked.isthmus("store", "nodes", "-o", "json", check=False)).get("primary")
+        name: str | None = json.loads(asked.isthmus("storage", "nodes", "-o", "json", check=False)).get("primary")
         return name
 
     def write(self, machine: Machine) -> str:

@@ -30,7 +30,7 @@ DISK = Path("/run/disk")
 def set_environment() -> None:
     """Replaces the user's credentials and proxies with the settings of the benchmark."""
     for name in list(os.environ):
-        if name.startswith(("AWS_", "ISTHMUS_PROFILE", "ISTHMUS_ENDPOINT")) or name.lower().endswith("_proxy"):
+        if name.startswith(("AWS_", "ISTHMUS_SITE", "ISTHMUS_PROFILES_FILE")) or name.lower().endswith("_proxy"):
             del os.environ[name]
     os.environ.update(
         dict.fromkeys(["ISTHMUS_ACCESS_KEY", "MINIO_ROOT_USER", "AWS_ACCESS_KEY_ID"], "test")
@@ -129,11 +129,11 @@ class System(ABC):
         return self.objects.verify(self.destination)
 
     def start_site(self, host: Host, *options: str | Path) -> None:
-        host.spawn(self.binary, "site", host.data, "--name", host.name, "--address", host.address, *options)
+        host.spawn(self.binary, "serve", host.data, "--name", host.name, "--address", host.address, *options)
         wait_for_s3(host)
 
     def command(self, host: Host, *arguments: str) -> str:
-        return host.run(self.binary, *arguments, "--socket", host.data)
+        return host.run(self.binary, *arguments, "--site", host.data)
 
 
 class Peers(System):
@@ -142,8 +142,10 @@ class Peers(System):
         for host in self.network.hosts:
             self.start_site(host)
         create_bucket(self.source)
-        invitation = wait("the source invites", partial(self.command, self.source, "invite", "destination"), 30, 0.2)
-        self.command(self.destination, "join", re.findall(r"isthmus1-\S+", invitation)[0])
+        invitation = wait(
+            "the source invites", partial(self.command, self.source, "peer", "invite", "destination"), 30, 0.2
+        )
+        self.command(self.destination, "peer", "join", re.findall(r"isthmus1-\S+", invitation)[0])
 
     def replicate(self, *options: str) -> None:
         self.command(self.source, "replicate", BUCKET, "--with", "destination", *options)
@@ -155,11 +157,11 @@ class Unordered(Peers):
     def prepare(self, count: int) -> None:
         self.join()
         self.replicate()
-        self.command(self.source, "suspend", "--peer", "destination")
+        self.command(self.source, "peer", "suspend", "destination")
         self.objects.write(self.source, count)
 
     def start(self) -> None:
-        self.command(self.source, "resume", "--peer", "destination")
+        self.command(self.source, "peer", "resume", "destination")
 
 
 class Ordered(Unordered):
@@ -220,7 +222,7 @@ class Resync(Peers):
         self.network.route(bypass=False)
 
     def start(self) -> None:
-        self.destination.spawn(self.binary, "site", self.destination.data, "--new-store")
+        self.destination.spawn(self.binary, "serve", self.destination.data, "--new-store")
         wait_for_s3(self.destination)
         create_bucket(self.destination)
 
@@ -259,7 +261,7 @@ class WholeSite(Backfill):
         written: list[str] = []
         started = time.monotonic()
         with ThreadPoolExecutor(1) as pool:
-            switching = pool.submit(self.command, old, "failover", "switch", "--peer", new.name)
+            switching = pool.submit(self.command, old, "failover", "switch", new.name)
             while not switching.done() and accepts(old, path := f"/{team}/{len(written)}"):
                 written.append(path)
                 time.sleep(0.05)
@@ -295,7 +297,7 @@ class NewDisk(WholeSite):
         self.destination.kill()
         run("umount", DISK)
         try:
-            refusal = self.destination.run("timeout", "20", self.binary, "site", self.destination.data)
+            refusal = self.destination.run("timeout", "20", self.binary, "serve", self.destination.data)
         except Failure as error:
             refusal = str(error)
         expect("--new-store" in refusal, f"the site did not refuse to start without its disk: {refusal}")
@@ -304,7 +306,7 @@ class NewDisk(WholeSite):
         self.network.route(bypass=False)
 
     def start(self) -> None:
-        self.destination.spawn(self.binary, "site", self.destination.data)
+        self.destination.spawn(self.binary, "serve", self.destination.data)
         wait("the bucket is back", partial(request, self.destination, "GET", f"/{BUCKET}?versioning="), 60, 0.1)
 
     def verify(self) -> int:

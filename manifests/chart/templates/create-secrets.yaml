@@ -109,6 +109,7 @@ spec:
       containers:
         - name: create-secrets
           {{- include "isthmus.container" . | nindent 10 }}
+          {{- /* The image of 0.4.0 knows only this shorthand of `tools create-secrets`. */}}
           args: {{ concat (list "create-secrets" (printf "--site=%s" .Values.site)) $args | toJson }}
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{ toJson .Values.replicator.resources }}

@@ -69,7 +69,7 @@ spec:
       containers:
         - name: replicator
           {{- include "isthmus.container" . | nindent 10 }}
-          args: [replicator, --config, /etc/isthmus/replicator.yaml]
+          args: [serve, --only, replicator, --config, /etc/isthmus/replicator.yaml]
           workingDir: /run/isthmus
           {{- $address := dict "name" "ISTHMUS_POD_IP" "valueFrom" (dict "fieldRef" (dict "fieldPath" "status.podIP")) }}
           {{- with prepend (.Values.replicator.extraEnv | default list) (and $hasStandby $address) | compact }}

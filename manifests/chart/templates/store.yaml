@@ -34,7 +34,7 @@ spec:
       containers:
         - name: store
           {{- include "isthmus.container" $ | nindent 10 }}
-          args: [store, --config, /etc/isthmus/store.yaml, --create-drive-directories, --wait-for-replicator]
+          args: [serve, --only, store, --config, /etc/isthmus/store.yaml, --create-drive-directories, --wait-for-replicator]
           {{- $zone := dict "name" "ISTHMUS_ZONE" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.labels['topology.kubernetes.io/zone']")) }}
           {{- with prepend ($.Values.store.extraEnv | default list) (and $hasNodes $zone) | compact }}
           env: {{ toJson . }}

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use storage_core::clock::{Clock, SystemClock};
 use storage_services::account::AccountRequest::{
-    AddGroup, AddKey, AddPolicy, AddUser, Attach, Detach, DisableKey, DisableUser, Export, Inherit, List, RemoveGroup,
+    AddGroup, AddPolicy, AddUser, Attach, Detach, DisableKey, DisableUser, Export, Inherit, List, RemoveGroup,
     RemoveKey, RemovePolicy, RemoveUser, Replace,
 };
 use storage_services::account::{
@@ -121,42 +121,8 @@ pub enum PolicyVerb {
     Show(Named),
     /// Remove a policy that is not attached to any user or group.
     Remove(Named),
-}
-
-/// The subcommands of `isthmus key`.
-#[derive(Subcommand, Debug)]
-pub enum KeyVerb {
-    /// Create another access key for a user, and print the secret key once.
-    Add {
-        /// Name of the user.
-        user: String,
-        #[command(flatten)]
-        key: KeyArgs,
-        #[command(flatten)]
-        request: RequestArgs,
-    },
-    /// List all access keys and their users, without secrets.
-    List(RequestArgs),
-    /// Show an access key and its user.
-    Show(Named),
-    /// Disable an access key.
-    Disable(Named),
-    /// Enable a disabled access key.
-    Enable(Named),
-    /// Remove an access key permanently.
-    Remove(Named),
-    /// Create a new access key for a user, and expire the others after an overlap.
-    Rotate {
-        /// Name of the user.
-        user: String,
-        /// How long the old keys stay valid, such as `24h` or `30m`.
-        #[arg(long, value_name = "TIME", default_value = "24h")]
-        overlap: String,
-        #[command(flatten)]
-        key: KeyArgs,
-        #[command(flatten)]
-        request: RequestArgs,
-    },
+    /// Check whether a user may perform an action, and show the deciding policy statement.
+    Check(Box<check_policy::Args>),
 }
 
 /// Arguments of the subcommands that take the name of one user, group, policy or access key.
@@ -313,23 +279,7 @@ pub async fn policy(verb: &PolicyVerb) -> u8 {
             apply_and_print(request, change, &format!("policy {name} saved")).await
         }
         PolicyVerb::Remove(of) => change_one(of, RemovePolicy { policy: of.name.clone() }, "removed").await,
-    }
-}
-
-/// Runs an `isthmus key` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
-pub async fn key(verb: &KeyVerb) -> u8 {
-    let disable = |of: &Named, disabled| DisableKey { access_key: of.name.clone(), disabled };
-    match verb {
-        KeyVerb::List(request) => list(request, print::keys).await,
-        KeyVerb::Show(of) => show(of, print::key).await,
-        KeyVerb::Add { user, key, request } => {
-            let change = AddKey { user: user.clone(), key: or_report!(key.given().map_err(Error::refused)) };
-            print_key(request, &or_report!(ask(request, &change).await), &format!("key for {user} created")).await
-        }
-        KeyVerb::Disable(of) => change_one(of, disable(of, true), "disabled").await,
-        KeyVerb::Enable(of) => change_one(of, disable(of, false), "enabled").await,
-        KeyVerb::Remove(of) => change_one(of, RemoveKey { access_key: of.name.clone() }, "removed").await,
-        KeyVerb::Rotate { user, overlap, key, request } => or_report!(rotate::run(request, user, overlap, key).await),
+        PolicyVerb::Check(args) => check_policy::run(args).await,
     }
 }
 

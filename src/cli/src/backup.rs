@@ -29,7 +29,7 @@ pub(super) struct Args {
 pub(super) fn run(Args { destination, target }: Args) -> Result<u8> {
     let socket = target.resolve()?;
     ensure!(!target::is_remote(&socket), "run this command on the site's machine, with --site DIR");
-    let given = target.site.resolve()?.map(PathBuf::from).filter(|file| file.is_file());
+    let given = target.selection()?.map(PathBuf::from).filter(|file| file.is_file());
     let dir = std::path::absolute(given.as_ref().unwrap_or(&socket))?.with_file_name("").canonicalize()?;
     let names = [CONFIGURATION, STORE, REPLICATOR].map(std::ffi::OsStr::new).into_iter();
     let configs = names.chain(given.as_deref().and_then(Path::file_name)).map(|name| dir.join(name));

@@ -12,7 +12,6 @@ pub(crate) mod teams;
 mod trace;
 
 use super::RequestArgs;
-use crate::object::locate;
 use crate::shared::client::{TIMEOUT, api, call};
 use crate::shared::output::{self, Format};
 use crate::shared::remote::Remote;
@@ -113,9 +112,6 @@ pub(super) enum BucketCommand {
     Lifecycle(lifecycle::Args),
     /// List the Object Lock retention and legal hold of each version in a bucket.
     Locks(locks::Args),
-    /// Run `isthmus object locate`, under its earlier name.
-    #[command(hide = true)]
-    Explain(locate::OneObject),
     /// Compare a bucket's versions at two sites.
     Diff {
         /// Name of the bucket.
@@ -190,7 +186,6 @@ impl BucketCommand {
             Self::Expire(args) => Box::pin(args.run()).await?,
             Self::Lifecycle(args) => lifecycle::run(&args).await,
             Self::Locks(args) => locks::run(&args).await,
-            Self::Explain(it) => locate::object(&it.request, &it.object).await,
             Self::Diff { bucket, a, b, output } => {
                 let [a, b] = [a, b].map(|site| target::find(&site).map_err(Error::refused));
                 diff::run(&a?, &b?, &bucket, output).await

@@ -10,7 +10,7 @@ mod late_writes;
 mod roles;
 mod surprises;
 
-use super::{RequestArgs, status};
+use super::status;
 use crate::shared::client::measured_status;
 use crate::shared::output::{self, Format};
 use crate::shared::resource::OnePeer;
@@ -75,35 +75,8 @@ impl FailoverCommand {
             Self::HandOver(role) => (role, RoleMove::HandOver),
             Self::TakeOver { role, force } => (role, if force { RoleMove::Force } else { RoleMove::TakeOver }),
         };
-        deciding::run(&peer.request, peer.name(), rule.as_deref(), how).await
+        deciding::run(&peer.request, &peer.name, rule.as_deref(), how).await
     }
-}
-
-/// The options of `failover` in earlier releases. They require an action, so that nobody takes its exit code for a completed failover.
-#[derive(clap::Args, Debug)]
-#[command(group = clap::ArgGroup::new("action").required(true).args(["dry_run", "hand_over", "take_over"]))]
-pub struct Args {
-    #[command(flatten)]
-    request: RequestArgs,
-    /// Plan a failover to this Peer.
-    #[arg(long)]
-    peer: String,
-    /// Change nothing, and show what `failover plan` shows.
-    #[arg(long)]
-    dry_run: bool,
-    /// Make the peer the deciding site. All sites must be reachable, and nothing is lost.
-    #[arg(long)]
-    hand_over: bool,
-    /// Make this site the deciding site in place of the peer. All sites must be reachable, and nothing is lost.
-    #[arg(long)]
-    take_over: bool,
-    /// Take over without the unreachable sites. Conditional writes that they have not replicated can be lost, and they may
-    /// keep deciding until they reach this site again.
-    #[arg(long, requires = "take_over", conflicts_with_all = ["dry_run", "hand_over"])]
-    force: bool,
-    /// Move the role only for this rule, instead of all rules that replicate to the peer.
-    #[arg(long, conflicts_with = "dry_run")]
-    rule: Option<String>,
 }
 
 /// What a switch would cost now.
@@ -180,25 +153,11 @@ struct Link {
     skips_objects: bool,
 }
 
-/// Runs `isthmus failover`. With `--dry-run`, it returns the exit code of [`plan`]. Otherwise the exit code is 0 once the new
-/// site decides, 1 if the role cannot move, and 2 if it has not arrived in time.
-pub async fn run(args: &Args) -> u8 {
-    let how = match (args.hand_over, args.force) {
-        _ if args.dry_run => return print_plan(&args.request, &args.peer, false).await,
-        (true, _) => RoleMove::HandOver,
-        (false, false) => RoleMove::TakeOver,
-        (false, true) => RoleMove::Force,
-    };
-    deciding::run(&args.request, &args.peer, args.rule.as_deref(), how).await
-}
-
 /// Prints the plan. Exit code: 0 if nothing would be lost, 1 if something would, 2 if unknown, 64 if no rule replicates
 /// to the peer.
-pub async fn plan(args: &PlanArgs) -> u8 {
-    print_plan(&args.peer.request, args.peer.name(), args.strict).await
-}
-
-async fn print_plan(request: &RequestArgs, peer: &str, is_strict: bool) -> u8 {
+async fn plan(args: &PlanArgs) -> u8 {
+    let OnePeer { name, request } = &args.peer;
+    let peer = name.as_str();
     let report = or_report!(measured_status(&request.socket).send().await);
     let cost = or_report!(cost(&report, peer, request.output).map_err(socket::Error::refused));
     let query = [("peer", peer)];
@@ -211,7 +170,7 @@ async fn print_plan(request: &RequestArgs, peer: &str, is_strict: bool) -> u8 {
     }
     output::data_or(request.output, &cost, || say_all!(crate::shared::target::hinted(&text(&cost, request.output))));
     match cost.versions {
-        Some(0) if cost.findings.wrong_at_peer().is_some() || is_strict && !cost.is_ready => exit::DEGRADED,
+        Some(0) if cost.findings.wrong_at_peer().is_some() || args.strict && !cost.is_ready => exit::DEGRADED,
         Some(0) => exit::OK,
         Some(_) => exit::DEGRADED,
         None => exit::UNKNOWN,

@@ -1,6 +1,5 @@
 //! `isthmus install`: prints the Kubernetes manifests for a site, for `kubectl apply --server-side -f -`. The `install`
 //! module generates them.
-pub mod create_secrets;
 
 use anyhow::{anyhow, bail};
 use isthmus_admin::setup::joining::token::Token;

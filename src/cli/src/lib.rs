@@ -1,4 +1,4 @@
-//! The command line. `tree` lists the commands and runs them, `released` has their earlier spellings, and `parse` joins both.
+//! The command line. `tree` lists the commands and runs them, and `parse` adds their global options and synonyms.
 //!
 //! The other modules follow the commands: `isthmus rule lag` is `rule/lag.rs`. `shared` has the helpers of several commands,
 //! and depends on none of them.
@@ -59,7 +59,6 @@ pub mod object;
 mod parse;
 pub mod peer;
 pub mod profile;
-mod released;
 pub mod replicate;
 pub mod rule;
 pub mod serve;
@@ -70,8 +69,6 @@ pub mod tools;
 mod tree;
 
 pub use parse::{Invocation, command, parse};
-pub use released::{Cli, StoreArgs, StoreVerb, Verb};
-pub use serve::VolumeArgs;
 
 use crate::shared::output::Format;
 use std::path::PathBuf;

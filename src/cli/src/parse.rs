@@ -1,30 +1,27 @@
-//! Parses the command line: the tree of commands, its global options and synonyms, and the hidden spellings of earlier releases.
-use super::{Cli, RequestArgs, Verb, failover, help, released, tree};
+//! Parses the command line: the tree of commands, with its global options, aliases and synonyms.
+use super::{RequestArgs, help, tree};
 use crate::shared::hints;
-use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, Args as _, Command, CommandFactory, FromArgMatches};
 use std::ffi::OsString;
 
 /// Other words for the verbs that most nouns have.
 const SYNONYMS: [(&str, &[&str]); 3] = [("list", &["ls"]), ("add", &["create"]), ("remove", &["rm", "delete"])];
 
+/// First words that stand for several, which an alias of clap cannot do. Users have copied manifests that run them.
+const SHORTHANDS: [(&str, &[&str]); 3] = [
+    ("store", &["serve", "--only", "store"]),
+    ("replicator", &["serve", "--only", "replicator"]),
+    ("create-secrets", &["tools", "create-secrets"]),
+];
+
 /// A parsed command line.
 #[derive(Debug)]
-pub struct Invocation(Spelling);
-
-#[derive(Debug)]
-enum Spelling {
-    Current(Box<tree::Command>),
-    Released(Box<Verb>),
-}
+pub struct Invocation(Box<tree::Command>);
 
 impl Invocation {
     /// Runs the command and returns its exit code.
     pub async fn run(self) -> u8 {
-        match self.0 {
-            Spelling::Current(command) => Box::pin(command.run()).await,
-            Spelling::Released(verb) => Box::pin(released::run(*verb)).await,
-        }
+        Box::pin(self.0.run()).await
     }
 }
 
@@ -36,21 +33,9 @@ pub(super) fn documented() -> Command {
     root.args(global.get_arguments()).help_template(template)
 }
 
-/// Describes the whole command line, including its hidden spellings.
+/// Describes the documented commands with their synonyms.
 pub fn command() -> Command {
-    let mut root = with_synonyms(documented()).mut_subcommand("failover", |current| {
-        // Earlier releases chose the action with an option.
-        let about = current.get_about().cloned().unwrap_or_default();
-        let both = failover::Args::augment_args(current).mut_args(|option| option.hide(true));
-        let both = both.about(about).override_usage("isthmus failover <COMMAND>");
-        both.subcommand_required(false).subcommand_negates_reqs(true).args_conflicts_with_subcommands(true)
-    });
-    for old in Cli::command().get_subcommands() {
-        if root.find_subcommand(old.get_name()).is_none() {
-            root = root.subcommand(old.clone().hide(true));
-        }
-    }
-    root
+    with_synonyms(documented())
 }
 
 /// Adds the [`SYNONYMS`], and `--json` for `--output json`.
@@ -73,26 +58,31 @@ pub fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Inv
     hints::use_grammar(command);
     let mut root = command();
     let mut words: Vec<OsString> = words.into_iter().map(Into::into).collect();
-    if let Some(first) = words.get_mut(1).filter(|word| *word == "version") {
-        *first = "--version".into();
-    }
-    let addressed = move_global_options(&root, &mut words).clone();
-    let matches = root.try_get_matches_from_mut(words).map_err(|error| without_hidden_tips(error, &addressed))?;
-    let is_current = matches.subcommand().is_some_and(|(name, below)| {
-        root.find_subcommand(name)
-            .is_some_and(|it| !it.is_hide_set() && it.has_subcommands() == below.subcommand().is_some())
-    });
-    let spelling = if is_current {
-        Box::from_arg_matches(&matches).map(Spelling::Current)
-    } else {
-        Box::from_arg_matches(&matches).map(Spelling::Released)
-    };
-    spelling.map(Invocation).map_err(|error| error.format(&mut root))
+    expand_first_word(&mut words);
+    move_global_options(&root, &mut words);
+
+    let matches = root.try_get_matches_from_mut(words)?;
+    Box::from_arg_matches(&matches).map(Invocation).map_err(|error| error.format(&mut root))
 }
 
-/// Moves the root's options behind the command, and returns that command. With clap's own global options, a command that has
-/// no use for one would silently ignore it.
-fn move_global_options<'a>(root: &'a Command, words: &mut [OsString]) -> &'a Command {
+/// Replaces `version`, or one of the [`SHORTHANDS`], with what it stands for.
+fn expand_first_word(words: &mut Vec<OsString>) {
+    let Some(first) = words.get(1) else { return };
+    if first == "version" {
+        words[1] = "--version".into();
+        return;
+    }
+
+    // Left as it is, a guess such as `store status` gets clap's suggestion of `storage`.
+    let is_option_next = words.get(2).is_some_and(|next| next.as_encoded_bytes().starts_with(b"-"));
+    if is_option_next && let Some((_, meaning)) = SHORTHANDS.iter().find(|(word, _)| first == *word) {
+        words.splice(1..2, meaning.iter().map(OsString::from));
+    }
+}
+
+/// Moves the root's options behind the command. With clap's own global options, a command that has no use for one would
+/// silently ignore it.
+fn move_global_options(root: &Command, words: &mut [OsString]) {
     let mut command = root;
     let mut options = 1..1;
     while let Some(word) = words.get(options.end).map(|word| word.to_string_lossy()) {
@@ -106,7 +96,6 @@ fn move_global_options<'a>(root: &'a Command, words: &mut [OsString]) -> &'a Com
             break;
         }
     }
-    command
 }
 
 /// Returns the number of words that an option and its value take, if `word` is that option.
@@ -118,13 +107,34 @@ fn length_of(option: &Arg, word: &str) -> Option<usize> {
     Some(1 + usize::from(value.is_empty() && option.get_action().takes_values()))
 }
 
-/// Keeps clap from suggesting a hidden command for a mistyped one.
-fn without_hidden_tips(mut error: clap::Error, parent: &Command) -> clap::Error {
-    if let Some(ContextValue::Strings(mut names)) = error.remove(ContextKind::SuggestedSubcommand) {
-        names.retain(|name| parent.get_subcommands().any(|it| it.get_name() == name && !it.is_hide_set()));
-        if !names.is_empty() {
-            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(names));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(line: &str) -> String {
+        let invocation = parse(["isthmus"].into_iter().chain(line.split(' ')));
+        format!("{:?}", invocation.unwrap_or_else(|error| panic!("{line}: {error}")))
+    }
+
+    #[test]
+    fn the_systemd_unit_and_the_manifests_of_0_4_0_run_the_same_commands() {
+        let of_store = "--config /etc/isthmus/store.yaml --create-drive-directories --wait-for-replicator";
+        let of_hook = "--site=fra --trust-domain=example.org --site-certificates --peer-host=fra.example.org \
+                       --s3-certificate --s3-host=s3.example.org --admin --console --user=ann";
+        for (shipped, documented, options) in [
+            ("site", "serve", "--config site.yaml"),
+            ("store", "serve --only store", of_store),
+            ("store", "serve --only store", "--config /etc/isthmus/store.yaml --new-store"),
+            ("replicator", "serve --only replicator", "--config /etc/isthmus/replicator.yaml"),
+            ("create-secrets", "tools create-secrets", of_hook),
+        ] {
+            assert_eq!(parsed(&format!("{shipped} {options}")), parsed(&format!("{documented} {options}")));
         }
     }
-    error
+
+    #[test]
+    fn a_shorthand_takes_no_subcommand() {
+        let error = parse(["isthmus", "store", "pool", "list"]).expect_err("only storage has pools");
+        assert!(error.to_string().contains("'storage'"), "{error}");
+    }
 }

@@ -113,7 +113,7 @@ impl PeerCommand {
     pub async fn run(self) -> Result<u8, Error> {
         match self {
             Self::List(request) => list(&request).await,
-            Self::Show(peer) => resource::show(&peer.request, Kind::Peer, peer.name()).await,
+            Self::Show(peer) => resource::show(&peer.request, Kind::Peer, &peer.name).await,
             Self::Invite(args) => Ok(invite::invite(&args).await),
             Self::Join(args) => Ok(invite::join(&args).await),
             Self::Remove(args) => Ok(invite::leave(&args).await),
@@ -124,19 +124,19 @@ impl PeerCommand {
             Self::Set { peer, address, bandwidth_limit: limit } => {
                 let limit = limit.as_deref().map(|it| if it == "none" { "" } else { it });
                 let query = [Some("address").zip(address.as_deref()), Some("bandwidth_limit").zip(limit)];
-                change(&peer.request, peer.name(), query.into_iter().flatten().collect()).await
+                change(&peer.request, &peer.name, query.into_iter().flatten().collect()).await
             }
-            Self::Suspend(peer) => Ok(suspend::suspend(&links(peer)).await),
-            Self::Resume(peer) => Ok(suspend::resume(&links(peer)).await),
-            Self::Verify(peer) => crate::shared::gaps::verify(&peer.request, peer.name()).await,
+            Self::Suspend(peer) => Ok(suspend::suspend(&links_to(peer)).await),
+            Self::Resume(peer) => Ok(suspend::resume(&links_to(peer)).await),
+            Self::Verify(peer) => crate::shared::gaps::verify(&peer.request, &peer.name).await,
             Self::Restore(args) => restore::run(&args).await,
-            Self::Explain { peer, measure } => locate::peer(&peer.request, peer.name(), measure).await,
+            Self::Explain { peer, measure } => locate::peer(&peer.request, &peer.name, measure).await,
         }
     }
 }
 
-fn links(peer: OnePeer) -> suspend::Args {
-    suspend::Args::new(None, Some(peer.name().into()), peer.request)
+fn links_to(peer: OnePeer) -> suspend::Selection {
+    suspend::Selection { request: peer.request, rule: None, peer: Some(peer.name) }
 }
 
 async fn change<'a>(request: &RequestArgs, peer: &'a str, mut query: Vec<(&str, &'a str)>) -> Result<u8, Error> {

@@ -28,6 +28,15 @@ pub enum ProfileVerb {
         /// Name of the profile.
         name: String,
     },
+    /// Make a profile the default for --site.
+    Use {
+        /// Name of the profile.
+        #[arg(required_unless_present = "none")]
+        name: Option<String>,
+        /// Clear the default, so that commands look for a site in the current directory.
+        #[arg(long, conflicts_with = "name")]
+        none: bool,
+    },
 }
 
 /// Arguments of `isthmus profile add`.
@@ -58,18 +67,19 @@ pub fn run(verb: &ProfileVerb) -> u8 {
         ProfileVerb::Add(args) => add(args),
         ProfileVerb::List { output } => list(*output),
         ProfileVerb::Remove { name } => remove(name),
+        ProfileVerb::Use { name, .. } => choose(name.as_deref()),
     };
     result.map_or_else(|why| Error::refused(why).report(), |()| exit::OK)
 }
 
 /// Sets or clears the default profile.
-pub(super) fn choose(name: Option<&str>) -> Result<u8, Error> {
-    profiles::set_default(name).map_err(Error::refused)?;
+fn choose(name: Option<&str>) -> anyhow::Result<()> {
+    profiles::set_default(name)?;
     say!("DONE  commands without --site now use {}", name.unwrap_or("a site in the current directory"));
-    for name in ["ISTHMUS_SITE", "ISTHMUS_PROFILE"].into_iter().filter(|name| profiles::variable(name).is_some()) {
-        eprintln!("WARNING  {name} takes precedence while it is set");
+    if profiles::variable("ISTHMUS_SITE").is_some() {
+        eprintln!("WARNING  ISTHMUS_SITE takes precedence while it is set");
     }
-    Ok(exit::OK)
+    Ok(())
 }
 
 fn add(args: &AddArgs) -> anyhow::Result<()> {

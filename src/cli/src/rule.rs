@@ -100,7 +100,7 @@ pub(super) struct Links {
 
 impl RuleCommand {
     pub async fn run(self) -> Result<u8, Error> {
-        let select = |Links { rule, peer }| suspend::Args::new(Some(rule.name().into()), peer, rule.request);
+        let select = |Links { rule, peer }| suspend::Selection { request: rule.request, rule: Some(rule.name), peer };
         Ok(match self {
             Self::List(request) => list(&request).await?,
             Self::Show(rule) => {
@@ -131,7 +131,7 @@ async fn run_for_rule(
     rule: &OneRule,
     command: impl AsyncFn(&RequestArgs, &str) -> Result<u8, Error>,
 ) -> Result<u8, Error> {
-    for_rule(&rule.request.socket, rule.name(), async |name| command(&rule.request, name).await).await
+    for_rule(&rule.request.socket, &rule.name, async |name| command(&rule.request, name).await).await
 }
 
 async fn set(request: &RequestArgs, name: &str, settings: &Settings) -> Result<u8, Error> {

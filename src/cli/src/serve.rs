@@ -40,8 +40,8 @@ fn options_of_whole_sites() -> Vec<clap::Id> {
 }
 
 /// Options of a store whose volumes may be replaced with empty ones, as in a pod.
-#[derive(clap::Args, Clone, Copy, Debug, Default)]
-pub struct VolumeArgs {
+#[derive(clap::Args, Clone, Copy, Debug)]
+struct VolumeArgs {
     /// Create a missing drive directory if its parent exists, so that a new volume is rebuilt. Use it only where the
     /// volumes are always mounted before the store starts.
     #[arg(long)]
@@ -72,7 +72,7 @@ pub(super) async fn run(ServeArgs { site: args, only, kubeconfig, volumes }: Ser
     Error::refused(why).report()
 }
 
-pub(super) async fn site(args: &site::Args) -> u8 {
+async fn site(args: &site::Args) -> u8 {
     let mut site = match site::prepare(args) {
         Ok(site) => site,
         Err(code) => return code,
@@ -92,11 +92,11 @@ pub(super) async fn site(args: &site::Args) -> u8 {
     run_role(Some(&site.config), Box::pin(role::site::run_on(&site.config, args.new_store, reserved, listening))).await
 }
 
-pub(super) async fn store(config: &Path, new_store: bool, volumes: VolumeArgs) -> u8 {
+async fn store(config: &Path, new_store: bool, volumes: VolumeArgs) -> u8 {
     run_role(Some(config), Box::pin(role::store::run_with(config, new_store, volumes.into()))).await
 }
 
-pub(super) async fn replicator(config: Option<&Path>, kubeconfig: Option<PathBuf>) -> u8 {
+async fn replicator(config: Option<&Path>, kubeconfig: Option<PathBuf>) -> u8 {
     run_role(config, Box::pin(role::replicator::run(config, kubeconfig))).await
 }
 

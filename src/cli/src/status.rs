@@ -45,10 +45,9 @@ use storage_core::clock::{Clock, SystemClock};
 use storage_object::locations::Locations;
 
 #[derive(clap::Args, Debug)]
-#[command(mut_arg("socket", |socket| socket.alias("config")))]
 pub(super) struct StatusArgs {
     /// Site to show, as for --site.
-    #[arg(conflicts_with_all = ["selected", "socket", "profile", "endpoint"])]
+    #[arg(conflicts_with = "selected")]
     site: Option<String>,
     /// List the background workers instead, with their state, progress and last error.
     #[arg(long)]
@@ -71,7 +70,7 @@ pub(super) struct StatusArgs {
 impl StatusArgs {
     pub async fn run(self) -> Result<u8, Error> {
         let StatusArgs { site, workers, all, details, mut target, output, watch } = self;
-        target.site.selected = site.or(target.site.selected);
+        target.selected = site.or(target.selected);
         let site = target.resolve().map_err(Error::refused)?;
         let show = async || {
             if workers {
@@ -119,10 +118,6 @@ async fn read(path: &Path) -> anyhow::Result<(SiteReport, SitesReport)> {
 }
 
 /// Prints the status. Exit code: 0 if healthy, 1 if degraded, 2 if unknown.
-pub async fn run(path: &Path, format: Format) -> u8 {
-    print(path, format, false).await
-}
-
 async fn print(path: &Path, format: Format, may_be_brief: bool) -> u8 {
     let (report, view) = match read(path).await {
         Ok(both) => both,

@@ -20,7 +20,7 @@ pub(crate) enum StorageCommand {
     #[command(subcommand)]
     Pool(pool::PoolVerb),
     /// Show the role and problems of each node of a store that spans several.
-    Nodes(nodes::StatusArgs),
+    Nodes(nodes::Args),
     /// Make another node the primary, and wait until it has taken over.
     MovePrimary(nodes::MoveArgs),
     /// Elect a primary again after too many nodes have permanently lost their drives.

@@ -1,7 +1,8 @@
-//! `isthmus tools`: generates files for other programs, and relays connections.
+//! `isthmus tools`: generates files for other programs, relays connections, and creates the Helm chart's Secrets.
 pub mod certs;
 pub mod completions;
 pub mod crds;
+mod create_secrets;
 pub mod dashboards;
 mod generated_files;
 pub mod man;
@@ -27,6 +28,8 @@ pub(crate) enum ToolsCommand {
     MetricsReference(metrics_reference::Args),
     /// Pass TCP connections on to one address, or to the site that accepts writes.
     Relay(relay::Args),
+    /// Create a site's missing Secrets in a Kubernetes cluster, as the Helm chart does.
+    CreateSecrets(create_secrets::Args),
 }
 
 impl ToolsCommand {
@@ -40,6 +43,7 @@ impl ToolsCommand {
             Self::Dashboards(args) => dashboards::run(&args),
             Self::MetricsReference(args) => metrics_reference::run(&args),
             Self::Relay(args) => relay::run(args).await.unwrap_or_else(|error| Error::refused(error).report()),
+            Self::CreateSecrets(args) => create_secrets::run(args).await,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The tree of commands, and its dispatch. A command is a noun and a verb, and its subject is positional.
 use super::*;
 use crate::shared::socket::Error;
-use clap::{Parser, Subcommand};
+use clap::Parser;
 use isthmus_support::exit;
 
 /// S3-compatible object store with active-active bucket replication.
@@ -9,7 +9,8 @@ use isthmus_support::exit;
 #[command(name = "isthmus", version = storage_core::release::name(), after_help = exit::help())]
 pub(super) enum Command {
     /// Start a site, creating it if needed.
-    #[command(alias = "server")]
+    // Users have copied a systemd unit that runs `site`.
+    #[command(aliases = ["server", "site"])]
     Serve(serve::ServeArgs),
     /// Show the health of a running site, with its peers, links and drives.
     Status(status::StatusArgs),
@@ -52,13 +53,13 @@ pub(super) enum Command {
     Group(accounts::GroupVerb),
     /// Manage policies for users and groups, and check what they allow.
     #[command(subcommand)]
-    Policy(PolicyCommand),
+    Policy(accounts::PolicyVerb),
     /// Create, change, rotate and remove access keys.
     #[command(subcommand)]
     Key(accounts::keys::KeyCommand),
     /// Save the endpoints and keys of sites, and choose the default site.
     #[command(subcommand)]
-    Profile(ProfileCommand),
+    Profile(profile::ProfileVerb),
     /// Print the Kubernetes manifests for a site.
     Install(install::Args),
     /// Validate configuration and resources offline.
@@ -68,30 +69,6 @@ pub(super) enum Command {
     /// Generate shell completions, man pages, test certificates, CRDs and dashboards.
     #[command(subcommand)]
     Tools(tools::ToolsCommand),
-}
-
-#[derive(Subcommand, Debug)]
-pub(super) enum PolicyCommand {
-    #[command(flatten)]
-    Manage(accounts::PolicyVerb),
-    /// Check whether a user may perform an action, and show the deciding policy statement.
-    #[command(mut_arg("facts", |facts| facts.long("condition").alias("with")))]
-    Check(Box<accounts::check_policy::Args>),
-}
-
-#[derive(Subcommand, Debug)]
-pub(super) enum ProfileCommand {
-    #[command(flatten)]
-    Manage(profile::ProfileVerb),
-    /// Make a profile the default for --site.
-    Use {
-        /// Name of the profile.
-        #[arg(required_unless_present = "none")]
-        name: Option<String>,
-        /// Clear the default, so that commands look for a site in the current directory.
-        #[arg(long, conflicts_with = "name")]
-        none: bool,
-    },
 }
 
 impl Command {
@@ -117,11 +94,9 @@ impl Command {
             Self::Migrate(verb) => Box::pin(migrate::run(&verb)).await,
             Self::User(verb) => accounts::user(&verb).await,
             Self::Group(verb) => accounts::group(&verb).await,
-            Self::Policy(PolicyCommand::Manage(verb)) => accounts::policy(&verb).await,
-            Self::Policy(PolicyCommand::Check(args)) => accounts::check_policy::run(&args).await,
+            Self::Policy(verb) => accounts::policy(&verb).await,
             Self::Key(command) => code(command.run().await),
-            Self::Profile(ProfileCommand::Manage(verb)) => profile::run(&verb),
-            Self::Profile(ProfileCommand::Use { name, .. }) => code(profile::choose(name.as_deref())),
+            Self::Profile(verb) => profile::run(&verb),
             Self::Install(args) => install::run(&args),
             Self::Check(args) => check::run(&args).await,
             Self::Demo(args) => demo::run(args).await.unwrap_or_else(|e| {

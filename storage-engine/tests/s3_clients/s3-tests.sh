@@ -16,7 +16,7 @@ print(*[one.getsockname()[1] for one in all])')
 s3=${ports[16]} peer=${ports[17]} admin=${ports[18]}
 
 mkdir -p "$work"/rules "$work"/refs/secrets/own
-"$isthmus" certs "$work/certs" --trust-domain suite.test --site suite=127.0.0.1 >/dev/null
+"$isthmus" tools certs "$work/certs" --trust-domain suite.test --site suite=127.0.0.1 >/dev/null
 cp "$work"/certs/suite/{tls.crt,tls.key,ca.crt} "$work/refs/secrets/own/"
 printf a-secret-of-the-suite > "$work/secret"
 for name in testkey-1 testkey-2; do echo "$name:$(head -c 32 /dev/urandom | base64)"; done > "$work/keys"
@@ -71,18 +71,18 @@ api: {listen: "127.0.0.1:0", tls_dir: certs/suite/store, clients: ["spiffe://sui
 admin_listen: "127.0.0.1:0"
 cluster: {node: n$node, listen: "127.0.0.1:${ports[node]}", members: [$members]}
 END
-    "$isthmus" store --config "$work/n$node.yaml" >> "$work/log" 2>&1 & servers+=($!)
+    "$isthmus" serve --only store --config "$work/n$node.yaml" >> "$work/log" 2>&1 & servers+=($!)
     port=0
   done
-  for _ in $(seq 100); do "$isthmus" store move-primary n1 --config "$work/n0.yaml" 2>/dev/null && return; sleep 0.2; done
+  for _ in $(seq 100); do "$isthmus" storage move-primary n1 --site "$work/n0.yaml" 2>/dev/null && return; sleep 0.2; done
   cat "$work/log" >&2
   return 1
 }
 if [ "${NODES:-1}" -gt 1 ]; then
   start_nodes
 else
-  "$isthmus" site --config "$work/site.yaml" > "$work/log" 2>&1 & servers+=($!)
-  for _ in $(seq 100); do "$isthmus" status --socket "$work/admin.sock" >/dev/null 2>&1 && break; sleep 0.1; done
+  "$isthmus" serve --config "$work/site.yaml" > "$work/log" 2>&1 & servers+=($!)
+  for _ in $(seq 100); do "$isthmus" status --site "$work/admin.sock" >/dev/null 2>&1 && break; sleep 0.1; done
 fi
 cd "$suite"
 S3TEST_CONF=$work/suite.conf "$python" -m pytest -q --tb=line s3tests/functional/test_s3.py "$@"

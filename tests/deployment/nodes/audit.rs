@@ -10,7 +10,7 @@ use serde_json::json;
 async fn changes_through_a_follower_and_a_separate_replicator_are_audited() {
     let sites = Sites::start(false).await;
     let replicator = sites.start_replicator();
-    sites.a.until_exits("suspend --peer b", 0, "").await;
+    sites.a.until_exits("peer suspend b", 0, "").await;
     assert!(replicator.log().contains("SuspendReplication"));
 
     let cluster = Cluster::start(&sites.a.dir, sites.api, |node, settings| {
@@ -22,7 +22,7 @@ async fn changes_through_a_follower_and_a_separate_replicator_are_audited() {
     super::until("the waiting line arrives", &[&replicator], async || !audit.lines(&waited).is_empty()).await;
 
     cluster.move_primary(0).await;
-    sites.a.until_exits("store user add ann", 0, "").await;
+    sites.a.until_exits("user add ann", 0, "").await;
     let line =
         audit.only(json!({"origin": "socket", "operation": "AddUser", "target": "user=ann", "status": 200})).await;
     assert_eq!(line["changes"][0], "added user ann; status=enabled");

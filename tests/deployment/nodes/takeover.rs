@@ -52,7 +52,7 @@ async fn features_continue<const NODES: usize>() {
     // The first primary has seen the user, and returns after another one has disabled it.
     cluster.move_primary(1).await;
     assert!(may_list(&bob).await);
-    sites.a.until_exits("store user disable bob", 0, "").await;
+    sites.a.until_exits("user disable bob", 0, "").await;
     subscribe(&at_a).await;
     let upload = begin_upload(&at_a).await;
     let mut acked = write_each_kind(&at_a, "a1").await;
@@ -82,8 +82,8 @@ async fn features_continue<const NODES: usize>() {
     })
     .await;
     sites.a.until_exits("status", 1, &format!("n0 is down (1 of {NODES} nodes)")).await;
-    sites.a.until_exits("store heal-status", 1, "node n0").await;
-    sites.a.until_exits("store consumers", 0, "events/hook").await;
+    sites.a.until_exits("storage status", 1, "node n0").await;
+    sites.a.until_exits("bucket consumers", 0, "events/hook").await;
 }
 
 async fn webhook(events: Events) -> String {
@@ -112,7 +112,7 @@ async fn add_user(sites: &Sites, admin: &Client) -> Client {
     let key = Credentials::new("key-of-bob", SECRET, None, None, "test");
     let bob = Client::from_conf(admin.config().to_builder().credentials_provider(key).build());
     until("the user exists", &[], async || {
-        let add = "store user add bob --policy readwrite --access-key key-of-bob --secret-key-file secret-key";
+        let add = "user add bob --policy readwrite --access-key key-of-bob --secret-key-file secret-key";
         println!("{:?}", sites.command(add).output().await.unwrap());
         may_list(&bob).await
     })
@@ -218,7 +218,7 @@ async fn a_drill_fails_if_a_handover_lifts_its_fence<const NODES: usize>(sites: 
     };
     for _ in 0..ATTEMPTS {
         sites.a.until_exits("status", 0, "HEALTHY").await;
-        let line = "drill run --peer b --type site-loss --duration 2m --scope live --rule orders --confirm orders";
+        let line = "failover drill run b --type site-loss --duration 2m --scope live --rule orders --confirm orders";
         let mut drill = sites.command(line).spawn().unwrap();
         until("the bucket is fenced", &[], async || drill.try_wait().unwrap().is_some() || is_fenced().await).await;
         cluster.move_primary(1).await;

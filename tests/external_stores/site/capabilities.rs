@@ -36,7 +36,7 @@ async fn both_sites_refuse_what_an_external_store_cannot_do() {
     // The bundled site remembers the kind of store while its peer is down.
     fra.stop().await;
     ams.kill().await;
-    ams.start_with("site ams").await;
+    ams.start_with("serve ams").await;
     assert_contains(&ams.run("failover force --lost fra", 0).await, &["clients can also write at fra"]);
 }
 
@@ -50,10 +50,10 @@ async fn a_failover_that_was_forced_against_an_external_store_can_be_ended() {
     // Without its journal, the site knows as little about its peer as an earlier release did.
     fra.stop().await;
     ams.lose_journal().await;
-    ams.start_with("site ams").await;
+    ams.start_with("serve ams").await;
     ams.run("failover force --lost fra", 0).await;
 
-    fra.start_with("site fra").await;
+    fra.start_with("serve fra").await;
     ams.until_exits("failover status", 1, "ams is active, but clients can also write at fra").await;
     ams.run("failover active-active --lost fra", 0).await;
     ams.run("failover deny", 0).await;

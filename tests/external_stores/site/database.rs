@@ -19,7 +19,7 @@ async fn a_database_failover_that_loses_commits_changes_no_object() {
     let journal = format!("journal: {{postgres: {{url_file: {:?}, tls: \"off\"}}}}", pooler.url_file());
     fra.kill().await;
     fra.edit("replicator.yaml", "journal: journal.sqlite", &journal);
-    fra.start_with("site fra").await;
+    fra.start_with("serve fra").await;
     let (bucket, store) = (&pair.replicate(false).await, aws.client().await);
     put(&ams.s3, bucket, "deleted", FIRST).await;
     fra.until_reads(bucket, "deleted", Some(FIRST)).await;
@@ -27,7 +27,7 @@ async fn a_database_failover_that_loses_commits_changes_no_object() {
     standby.stop();
 
     // Two changes of each key wait in a backlog, so that both are older than the arrival of the first.
-    ams.run("suspend --peer fra", 0).await;
+    ams.run("peer suspend fra", 0).await;
     put(&ams.s3, bucket, "overwritten", FIRST).await;
     delete(&ams.s3, bucket, "deleted").await;
     for key in ["overwritten", "deleted"] {
@@ -42,7 +42,7 @@ async fn a_database_failover_that_loses_commits_changes_no_object() {
         let is_second = length.is_some_and(|length| *length == SECOND.len().to_string());
         is_second.then_some(Fault::Error(503, "SlowDown"))
     });
-    ams.run("resume --peer fra", 0).await;
+    ams.run("peer resume fra", 0).await;
     until("the first changes have arrived", async || {
         let keys = read(&store, bucket).await;
         keys.contains_key("overwritten") && keys["deleted"].markers == 1
@@ -56,7 +56,7 @@ async fn a_database_failover_that_loses_commits_changes_no_object() {
     // No event reports the client's copy, so the failover must cause a scan.
     ams.until_reads(bucket, "copy", Some(FIRST)).await;
     proxy.heal();
-    ams.try_run("retry").await;
+    ams.try_run("rule retry").await;
     for key in ["overwritten", "deleted"] {
         fra.until_reads(bucket, key, Some(SECOND)).await;
     }

@@ -81,7 +81,7 @@ async fn a_site_on_minio_returns_as_a_standby_and_reports_the_writes_that_reach_
     fra.kill().await;
     put(&fra.s3, bucket, "late", "text").await;
     assert_contains(&ams.run("failover force --lost fra", 0).await, &["clients can also write at fra"]);
-    fra.start_with("site fra").await;
+    fra.start_with("serve fra").await;
     ams.until_exits("failover late-writes", 0, &format!("{bucket}/late")).await;
     assert!(fra.page(HEALTH).await.contains("503 Service"));
     put(&fra.s3, bucket, "stray", "text").await;
@@ -129,7 +129,7 @@ async fn a_site_on_minio_hides_late_writes_until_they_are_accepted() {
     fra.run("failover force --lost ams", 0).await;
     put(&fra.s3, bucket, "changed", "new").await;
 
-    ams.start_with("site ams").await;
+    ams.start_with("serve ams").await;
     ams.until_succeeds("peer resume fra").await;
     fra.until_exits("failover late-writes", 0, "COMPLETE  4 late writes").await;
     until_read(&pair, bucket, [None, Some("new"), Some("old"), Some("old")]).await;
@@ -148,7 +148,7 @@ async fn store_with_policies() -> (Site, Endpoint) {
     let store = Site::on_store("store", &endpoint).await;
     store.set("ISTHMUS_ACCESS_KEY", &endpoint.access_key);
     store.set("ISTHMUS_SECRET_KEY", &endpoint.secret_key);
-    store.start_with(&format!("site store --listen 127.0.0.1:{port} --drives store/drive")).await;
+    store.start_with(&format!("serve store --listen 127.0.0.1:{port} --drives store/drive")).await;
     (store, endpoint)
 }
 
@@ -207,7 +207,7 @@ async fn the_fence_of_a_bucket_that_is_no_longer_replicated_is_removed_before_th
     fra.edit("rules/failovergroup-site.yaml", "BucketPolicy", "LoadBalancer");
     proxy
         .set(|request| (request.has("policy") && request.method != "GET").then_some(Fault::Error(403, "AccessDenied")));
-    fra.start_with("site fra").await;
+    fra.start_with("serve fra").await;
 
     let repair = async {
         fra.until_prints("failover status", &["fra is active", "cannot apply the role to bucket photos"]).await;
@@ -270,7 +270,7 @@ async fn a_switch_from_a_store_without_events_or_its_journal_hides_no_acknowledg
     fra.run("failover allow --fence LoadBalancer", 0).await;
     ams.run("failover switch fra", 0).await;
     fra.lose_journal().await;
-    fra.start_with("site fra").await;
+    fra.start_with("serve fra").await;
     fra.until_degraded("CatalogRebuilt").await;
     fra.until("fra takes clients", async || fra.page(HEALTH).await.contains("200 OK")).await;
     fra.until_status("an old scan", |site| site.links.iter().all(|link| link.lag_seconds > Some(2.0))).await;

@@ -43,7 +43,7 @@ async fn a_lost_event_costs_only_time_and_verify_does_not_rely_on_events() {
         put(&direct, bucket, "a", "found by verify").await;
         // An event counts as lost after five seconds.
         tokio::time::sleep(Duration::from_millis(5100)).await;
-        fra.until_succeeds(&format!("verify {bucket}-to-ams")).await;
+        fra.until_succeeds(&format!("rule verify {bucket}-to-ams")).await;
         if fra.status().await.unwrap_or_default().scans.iter().any(|scan| scan.events_error.is_some()) {
             break;
         }
@@ -51,7 +51,7 @@ async fn a_lost_event_costs_only_time_and_verify_does_not_rely_on_events() {
     assert_eq!(get(&ams.s3, bucket, "a").await.as_deref(), Some("found by verify"));
     assert!(fra.run("status", 1).await.contains("no event has arrived"));
     put(&direct, bucket, "a", "found by the peer's verify").await;
-    ams.until_succeeds(&format!("verify {bucket}-to-fra")).await;
+    ams.until_succeeds(&format!("rule verify {bucket}-to-fra")).await;
     ams.until_reads(bucket, "a", Some("found by the peer's verify")).await;
 
     proxy.set(|request| request.has("events").then_some(Fault::Error(403, "AccessDenied")));
@@ -59,7 +59,7 @@ async fn a_lost_event_costs_only_time_and_verify_does_not_rely_on_events() {
     let lags = |site: &isthmus_report::SiteReport| site.links[0].lag_seconds > Some(0.0);
     fra.until_status("failing events", |site| format!("{:?}", site.scans).contains("AccessDenied") && lags(site)).await;
     assert!(fra.run("status", 1).await.contains("EventsFailing"));
-    fra.run("failover-plan --peer ams", 2).await;
+    fra.run("failover plan ams", 2).await;
 
     fra.edit("rules/site.yaml", "events: Enabled", "events: Disabled\n        scanInterval: 1s");
     fra.until_status("health without events", |site| site.is_healthy() && site.scans[0].events.is_none()).await;
@@ -99,7 +99,7 @@ async fn an_unreadable_store_is_a_condition_and_deletes_nothing() {
     ] {
         proxy.set(move |request| request.has("versions").then_some(fault));
         fails_with(text).await;
-        fra.run(&format!("verify {bucket}-to-ams"), 2).await;
+        fra.run(&format!("rule verify {bucket}-to-ams"), 2).await;
     }
     let failing = format!("isthmus_external_scan_failing{{site=\"fra\",peer=\"\",bucket=\"{bucket}\"}} 1");
     assert!(fra.page("/metrics").await.contains(&failing));

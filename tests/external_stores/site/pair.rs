@@ -49,11 +49,11 @@ impl Pair {
         let ams = Site::on_store("ams", &bundled).await;
         ams.set("ISTHMUS_ACCESS_KEY", &bundled.access_key);
         ams.set("ISTHMUS_SECRET_KEY", &bundled.secret_key);
-        ams.start_with(&format!("site ams --listen {s3_address} --drives ams/drive")).await;
+        ams.start_with(&format!("serve ams --listen {s3_address} --drives ams/drive")).await;
         let fra = Site::on_store("fra", store).await;
-        fra.start_with(&format!("site fra --store {} --listen {peer_address} {options}", store.url)).await;
+        fra.start_with(&format!("serve fra --store {} --listen {peer_address} {options}", store.url)).await;
 
-        let invitation = fra.run("invite ams", 0).await;
+        let invitation = fra.run("peer invite ams", 0).await;
         ams.run(invitation.lines().rev().find_map(|line| line.strip_prefix("isthmus ")).unwrap(), 0).await;
         fra.edit("rules/peer-ams.yaml", "    offers:", "    drills: Enabled\n    offers:");
         ams.edit("rules/peer-fra.yaml", "    offers:", "    drills: Enabled\n    offers:");
@@ -76,8 +76,8 @@ impl Pair {
 
     /// Waits until `isthmus rule verify` succeeds at both sites.
     pub async fn verify(&self, bucket: &str) {
-        self.fra.until_succeeds(&format!("verify {bucket}-to-ams")).await;
-        self.ams.until_succeeds(&format!("verify {bucket}-to-fra")).await;
+        self.fra.until_succeeds(&format!("rule verify {bucket}-to-ams")).await;
+        self.ams.until_succeeds(&format!("rule verify {bucket}-to-fra")).await;
     }
 
     /// Checks that clients see the same history at both sites, apart from version IDs, once `isthmus rule verify` says so.

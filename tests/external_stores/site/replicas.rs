@@ -16,7 +16,7 @@ async fn a_key_that_minio_cannot_store_is_parked_and_affects_no_other() {
         versions.push((key, put(&ams.s3, bucket, key, "odd").await));
     }
     ams.until_status("parked versions", |site| site.links[0].parked_versions == 2).await;
-    assert!(ams.run("backlog --failed", 1).await.contains("KeyUnsupported"));
+    assert!(ams.run("rule backlog --failed", 1).await.contains("KeyUnsupported"));
     fra.until_reads(bucket, "existing", Some("old")).await;
     fra.until_succeeds("status").await;
     for (key, id) in versions {

@@ -42,7 +42,7 @@ async fn the_fields_of_an_external_store_decide_how_it_is_reached() {
     }
     fra.edit("rules/site.yaml", trust, "pathStyle: false");
     fra.edit("rules/site.yaml", &endpoint.url, "http://store.test");
-    fra.start_with("site fra").await;
+    fra.start_with("serve fra").await;
     let names_bucket = |request: &Seen| request.headers["host"] == format!("{bucket}.store.test");
     until("the bucket is in the host name", async || recorder.seen().iter().any(names_bucket)).await;
 }
@@ -57,13 +57,13 @@ async fn what_an_external_store_cannot_do_is_refused() {
     for (more, expected) in
         [("/photos", "without a path"), (" --bucket photos", "does not apply"), (" --sqs-queue q", "--sqs-queue:")]
     {
-        let text = fra.run(&format!("site fra {options}{more}"), 64).await;
+        let text = fra.run(&format!("serve fra {options}{more}"), 64).await;
         assert!(text.contains(expected) && !fra.dir.exists(), "{text}");
     }
-    fra.start_with(&format!("site fra {options}")).await;
+    fra.start_with(&format!("serve fra {options}")).await;
     fra.kill().await;
     assert!(
-        fra.run(&format!("site fra {options} --ceph-events"), 64).await.contains("differs from fra/rules/site.yaml")
+        fra.run(&format!("serve fra {options} --ceph-events"), 64).await.contains("differs from fra/rules/site.yaml")
     );
     assert!(!fra.run("check --config fra/replicator.yaml", 0).await.contains("warning"));
 

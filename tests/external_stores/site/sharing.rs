@@ -71,7 +71,7 @@ async fn buckets_and_settings_follow_between_minio_and_the_bundled_store() {
         site.put("rival", site.name).await;
     }
     ams.allow_anybody("rival").await;
-    fra.start_with("site fra").await;
+    fra.start_with("serve fra").await;
     ams.until("the deletion arrives", async || !ams.has_bucket("empty").await).await;
     ams.until_degraded("they differ in policy").await;
     put(&ams.s3, "present", "new", "text").await;
@@ -87,9 +87,9 @@ async fn buckets_and_settings_follow_between_two_external_stores() {
     let fra = Site::on_store("fra", &stores[0].endpoint).await;
     let ams = Site::on_store("ams", &stores[1].endpoint).await;
     for site in [&fra, &ams] {
-        site.start_with(&format!("site {} --store {} --listen {}", site.name, site.endpoint, own_address())).await;
+        site.start_with(&format!("serve {} --store {} --listen {}", site.name, site.endpoint, own_address())).await;
     }
-    let invitation = fra.run("invite ams", 0).await;
+    let invitation = fra.run("peer invite ams", 0).await;
     ams.run(invitation.lines().rev().find_map(|line| line.strip_prefix("isthmus ")).unwrap(), 0).await;
     let pair = Pair { fra, ams };
     share(&pair, ["", ""]).await;

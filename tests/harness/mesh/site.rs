@@ -49,7 +49,9 @@ fn separate_roles(dir: &Path, name: &str, ports: [u16; 3]) -> Vec<Process> {
         format!("{store}origin: {name}\nadmin_listen: \"127.0.0.1:0\"\napi: {api}\n"),
     );
     files::write(&dir.join("replicator.yaml"), replicator);
-    ["replicator", "store"].map(|role| Process::new(dir, &[role, "--config", &format!("{role}.yaml")])).into()
+    ["replicator", "store"]
+        .map(|role| Process::new(dir, &crate::harness::serving(role, &format!("{role}.yaml"))))
+        .into()
 }
 
 /// Has each node create its directory, and then gives it ports that no other test can take.

@@ -92,7 +92,7 @@ async fn errors_about_invalid_urls_do_not_quote_their_secrets() {
             command.env("OTEL_EXPORTER_OTLP_ENDPOINT", &url);
         }
         patch(site, "site.yaml", json!({"store": store}));
-        command.args(["site", "--config", "site.yaml"]).current_dir(&site.dir).kill_on_drop(true);
+        command.args(["serve", "--config", "site.yaml"]).current_dir(&site.dir).kill_on_drop(true);
         let output =
             timeout(Duration::from_secs(60), command.output()).await.expect("the site refuses to start").unwrap();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

@@ -134,7 +134,7 @@ async fn paginate(rig: &Rig) -> Vec<String> {
 #[ignore = "release: large objects, and needs MinIO"]
 async fn a_follower_forwards_large_bodies_and_a_takeover_breaks_the_hold() {
     let rig = Rig::start(4).await;
-    let args = ["store", "move-primary", "n1", "--config", "n0.yaml"];
+    let args = ["storage", "move-primary", "n1", "--site", "n0.yaml"];
     until("n1 is the primary", async || isthmus(rig.dir.path(), &rig.endpoint, &args).await.0 == 0).await;
     let answers = async |rig: &Rig| {
         rig.new.send("PUT /box/probe", "x").await.status == 200

@@ -70,7 +70,7 @@ async fn an_unreadable_source_is_a_condition_and_deletes_nothing() {
         assert_ne!(fixture.run("status").await.0, 0, "{reason}");
         assert!(read(&fixture.local, LOCAL).await.contains_key("kept"), "{reason}");
     }
-    assert_eq!(fixture.run("verify import --repair").await.0, 2);
+    assert_eq!(fixture.run("rule verify import --repair").await.0, 2);
     proxy.heal();
     fixture.assert_same().await;
     fixture.site.shows("import", "no condition", |link| link.conditions.is_empty()).await;
@@ -95,17 +95,17 @@ async fn deletes_wait_for_the_brake_and_writes_for_a_suspended_rule() {
         purge(source, bucket, key, id).await;
     }
     fixture.site.shows("import", "the brake", |link| link.braked_versions >= 4).await;
-    assert_eq!(fixture.run("verify import --repair").await.0, 1);
+    assert_eq!(fixture.run("rule verify import --repair").await.0, 1);
     assert!(read(&fixture.local, LOCAL).await.values().flat_map(|key| &key.objects).count() >= 4);
-    assert_eq!(fixture.run("release import").await.0, 0);
+    assert_eq!(fixture.run("rule release import").await.0, 0);
     fixture.assert_same().await;
 
-    assert_eq!(fixture.run("suspend --rule import").await.0, 0);
+    assert_eq!(fixture.run("rule suspend import").await.0, 0);
     fixture.site.shows("import", "the suspension", |link| link.state == "suspended").await;
     put(source, bucket, "late", "text").await;
     fixture.site.shows("import", "the backlog", |link| link.backlog_versions == Some(1)).await;
     fixture.holds("late", None).await;
-    assert_eq!(fixture.run("resume --rule import").await.0, 0);
+    assert_eq!(fixture.run("rule resume import").await.0, 0);
     fixture.holds("late", Some("text")).await;
 }
 
@@ -124,11 +124,11 @@ async fn verify_names_the_side_that_differs_and_repair_keeps_local_writes() {
     write(&fixture.local, LOCAL, "own", Some("text")).await;
     tag(&fixture.local, LOCAL, "tagged", "null", "local").await;
 
-    let (code, output) = fixture.run("verify import").await;
+    let (code, output) = fixture.run("rule verify import").await;
     for line in ["DIFFERENT  copy from old", "missing here  lost", "missing at peer  own", "mismatched  tagged"] {
         assert!(code == 1 && output.contains(line), "{output}");
     }
-    let (_, output) = fixture.run("verify import --repair").await;
+    let (_, output) = fixture.run("rule verify import --repair").await;
     assert!(output.contains("repaired 2") && output.contains("missing at peer  own"), "{output}");
     write(&fixture.local, LOCAL, "own", None).await;
     fixture.assert_same().await;

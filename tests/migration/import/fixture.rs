@@ -56,7 +56,7 @@ impl Fixture {
 
     /// Runs a command, and returns its exit code and output.
     pub async fn run(&self, line: &str) -> (i32, String) {
-        let args: Vec<_> = line.split(' ').chain(["--socket", "admin.sock"]).collect();
+        let args: Vec<_> = line.split(' ').chain(["--site", "./admin.sock"]).collect();
         isthmus(&self.site.dir, &self.site.access(), &args).await
     }
 
@@ -77,7 +77,7 @@ impl Fixture {
     /// Waits until `isthmus rule verify` succeeds, and checks that clients then see the same history apart from version IDs.
     pub async fn assert_same(&self) {
         let since = Instant::now();
-        while let (1.., output) = self.run("verify import").await {
+        while let (1.., output) = self.run("rule verify import").await {
             self.pause(since, &output).await;
         }
         let mut both = [read(&self.source, &self.bucket).await, read(&self.local, LOCAL).await];

@@ -17,12 +17,12 @@ async fn only_selected_keys_are_read_and_a_denied_one_affects_no_other() {
     fixture.holds("wanted/readable", Some("data")).await;
     let copy = fixture.local.head_object().bucket(LOCAL).key("wanted/readable").send().await.unwrap();
     assert!(copy.ssekms_key_id().is_some_and(|key| key.ends_with("one")), "{copy:?}");
-    until("the key is named", async || fixture.run("backlog --failed").await.1.contains("wanted/denied")).await;
+    until("the key is named", async || fixture.run("rule backlog --failed").await.1.contains("wanted/denied")).await;
     assert!(!fixture.site.status().await.unwrap().scans[0].is_failing());
-    assert_ne!(fixture.run("verify import").await.0, 0);
+    assert_ne!(fixture.run("rule verify import").await.0, 0);
 
     proxy.heal();
-    fixture.run("retry --all").await;
+    fixture.run("rule retry --all").await;
     fixture.holds("wanted/denied", Some("data")).await;
     for request in proxy.seen() {
         let lists_others = request.has("versions") && !request.query.contains("prefix=wanted");
@@ -42,7 +42,7 @@ async fn an_overwrite_with_the_same_data_in_the_same_second_arrives() {
         let put = fixture.source.put_object().bucket(&fixture.bucket).key("stopped-clock").metadata("state", state);
         put.body(Vec::from("data").into()).send().await.unwrap();
         until(state, async || {
-            fixture.run("verify import").await;
+            fixture.run("rule verify import").await;
             let copy = fixture.local.head_object().bucket(LOCAL).key("stopped-clock").send().await;
             copy.is_ok_and(|copy| copy.metadata.unwrap()["state"] == state)
         })

@@ -56,7 +56,7 @@ async fn a_comparison_of_contents_finds_lost_data_which_is_then_copied_again() {
     create(&stores.old, "plain").await;
     write(&stores.old, "plain", "large.bin", &data).await;
     stores.migrate("start", 0, "SYNCED").await;
-    assert!(stores.run("verify migration:plain --content").await.1.contains("The data of 1 object"));
+    assert!(stores.run("rule verify migration:plain --content").await.1.contains("The data of 1 object"));
     proxy.set(|it| (it.method == "GET" && it.path.ends_with("large.bin")).then_some(Fault::Error(403, "AccessDenied")));
     for directory in fs::read_dir(stores.site.dir.join("drives/0/data")).unwrap() {
         fs::read_dir(directory.unwrap().path())

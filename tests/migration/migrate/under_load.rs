@@ -163,7 +163,7 @@ async fn two_replicators_and_a_separate_store_cut_each_bucket_over_once() {
     ]
     .map(|(role, file, configuration)| {
         std::fs::write(dir.join(file), configuration.to_string()).unwrap();
-        harness::spawn(dir, &[role, "--config", file])
+        harness::spawn(dir, &harness::serving(role, file))
     });
     for socket in ["admin.sock", "second.sock"].map(|socket| dir.join(socket)) {
         let has_store = async || socket::get::<SiteReport>(&socket, "/status").await.is_ok_and(|it| it.store.is_some());
@@ -173,7 +173,7 @@ async fn two_replicators_and_a_separate_store_cut_each_bucket_over_once() {
     stores.migrate("start", 0, "SYNCED").await;
     load.0.uses_site.store(true, SeqCst);
     load.advance(20).await;
-    stores.migrate("cutover --socket second.sock", 0, "COMPLETED").await;
+    stores.migrate("cutover --site ./second.sock", 0, "COMPLETED").await;
     load.check(&mut stores).await;
     assert_eq!(std::fs::read_to_string(dir.join("log")).unwrap().matches("Migration cut over").count(), 2);
 }

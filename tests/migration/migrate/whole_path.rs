@@ -117,7 +117,7 @@ async fn every_kind_of_bucket_moves_with_its_users_and_the_cutover_is_permanent(
     stores.minio.kill().await;
     assert_eq!(get(app, "plain", "by-app").await.as_deref(), Some("local"));
     assert_eq!(get(app, "versioned", "rewritten").await, None, "the user is still restricted");
-    let (code, text) = servers::isthmus(&stores.site.dir, &stores.from, &["store", "user", "disable", "app"]).await;
+    let (code, text) = servers::isthmus(&stores.site.dir, &stores.from, &["user", "disable", "app"]).await;
     assert_eq!(code, 0, "the user is now managed here: {text}");
 }
 

@@ -89,7 +89,7 @@ async fn a_drain_keeps_versions_locks_keys_uploads_and_users_and_tells_nobody() 
     fill(&client(fra)).await;
     let parts = [body(5 << 20), body(100)];
     let upload = S3 { client: client(fra) }.upload("open.csv", &parts).await.unwrap();
-    let user = isthmus(&fra.dir, "store user add viewer --policy readonly -o json", 0).await;
+    let user = isthmus(&fra.dir, "user add viewer --policy readonly -o json", 0).await;
     let user: Json = serde_json::from_str(&user).unwrap();
     let events = || webhook.taken.lock().unwrap().len();
     until("the events arrive", fra, async || events() == 4).await;

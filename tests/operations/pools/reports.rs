@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 /// Waits until `pool list` exits with 1 and prints `expected`.
 async fn until_degraded(site: &Site, expected: &str) {
     until(expected, site, async || {
-        let output = site.cli(&["store", "pool", "list"]).await;
+        let output = site.cli(&["storage", "pool", "list"]).await;
         output.status.code() == Some(1) && String::from_utf8_lossy(&output.stdout).contains(expected)
     })
     .await;
@@ -20,25 +20,25 @@ pub(super) async fn assert_wait_is_shown_only_to_inspectors(site: &Site) {
     fs::write(site.dir.join("ops.json"), json!({"Version": "2012-10-17", "Statement": [statement]}).to_string())
         .unwrap();
     fs::write(site.dir.join("ops.key"), SECRET_KEY).unwrap();
-    isthmus(&site.dir, "store policy add ops ops.json", 0).await;
-    isthmus(&site.dir, "store user add ops --policy ops --access-key ops --secret-key-file ops.key", 0).await;
+    isthmus(&site.dir, "policy add ops ops.json", 0).await;
+    isthmus(&site.dir, "user add ops --policy ops --access-key ops --secret-key-file ops.key", 0).await;
     let command = |line: &str| {
         let mut command = crate::harness::async_command();
         command.args(line.split(' ')).current_dir(&site.dir).kill_on_drop(true);
         command.envs([("ISTHMUS_ACCESS_KEY", "ops"), ("ISTHMUS_SECRET_KEY", SECRET_KEY)]);
         command
     };
-    for line in ["status", "store pool list", "store pool drain 1"] {
+    for line in ["status", "storage pool list", "storage pool drain 1"] {
         until(line, site, async || {
-            let output = command(line).args(["--endpoint", &site.endpoint]).output().await.unwrap();
+            let output = command(line).args(["--site", &site.endpoint]).output().await.unwrap();
             String::from_utf8_lossy(&output.stdout).contains("waiting: the details need admin:InspectObjects")
         })
         .await;
     }
 
     // The reason is hidden from this user, so the command keeps waiting.
-    let mut waiting = command("store pool drain 1 --wait");
-    let mut waiting = waiting.args(["--endpoint", &site.endpoint]).stderr(Stdio::piped()).spawn().unwrap();
+    let mut waiting = command("storage pool drain 1 --wait");
+    let mut waiting = waiting.args(["--site", &site.endpoint]).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(waiting.stderr.take().unwrap()).lines();
     let shown = async { while !lines.next_line().await.unwrap().unwrap().contains("waiting: ") {} };
     tokio::time::timeout(DEADLINE, shown).await.expect("the progress is printed without a terminal");
@@ -49,7 +49,7 @@ pub(super) async fn assert_wait_is_shown_only_to_inspectors(site: &Site) {
 async fn a_running_store_reports_a_configuration_that_it_could_not_start_with() {
     let fleet = Fleet::start(&["fra"], 2).await;
     let site = &fleet.sites[0];
-    says(&isthmus(&site.dir, "store nodes", 64).await, "has no nodes");
+    says(&isthmus(&site.dir, "storage nodes", 64).await, "has no nodes");
     pool(site, "add --drives a b", 0).await;
     let file = site.dir.join("site.yaml");
     let mut entry = r#"{id: 2, drives: ["a", "b"]}"#;
@@ -77,7 +77,7 @@ async fn a_running_store_reports_a_configuration_that_it_could_not_start_with() 
 async fn a_drained_pool_has_no_workers_and_an_unreadable_one_is_reported() {
     let fleet = Fleet::start(&["fra"], 2).await;
     let site = &fleet.sites[0];
-    let workers = async || String::from_utf8(site.cli(&["workers"]).await.stdout).unwrap();
+    let workers = async || String::from_utf8(site.cli(&["status", "--workers"]).await.stdout).unwrap();
     let lists = |table: &str, name: &str| table.lines().any(|line| line.split(' ').next() == Some(name));
     let old = ["heal", "drive-deadlines", "drive-check/0", "gc/0", "scrub/0"];
     let has_workers = async |is_old_listed: bool| {

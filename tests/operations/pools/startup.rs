@@ -7,7 +7,7 @@ use storage_drive::entropy;
 use storage_drive::superblock::Superblock;
 
 async fn refused_start(site: &Site) -> String {
-    isthmus(&site.dir, "site --config site.yaml", 64).await
+    isthmus(&site.dir, "serve --config site.yaml", 64).await
 }
 
 async fn until_active(site: &Site, id: u8) {

@@ -1,4 +1,4 @@
-//! Generates the CLI reference from clap's description of the commands. Hidden commands and options are omitted.
+//! Generates the CLI reference from clap's description of the commands. Hidden options are omitted.
 use super::{anchor, code_list, escape, table};
 use clap::{Arg, ArgAction, Command};
 
@@ -20,7 +20,7 @@ pub fn commands() -> String {
 }
 
 fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
-    command.get_subcommands().filter(|command| !command.is_hide_set() && command.get_name() != "help")
+    command.get_subcommands().filter(|command| command.get_name() != "help")
 }
 
 fn subcommand_table(command: &Command, name: &str) -> String {

@@ -313,7 +313,7 @@ impl Reader {
             [ref rest @ .., "--context", _] => self.check_kubectl(rest),
             ["isthmus", command, ref rest @ ..] => {
                 let socket = self.directory.path().join("admin.sock");
-                let line = [args, &["--socket", socket.to_str().expect("UTF-8")]].concat();
+                let line = [args, &["--site", socket.to_str().expect("UTF-8")]].concat();
                 if let Err(error) = isthmus_cli::command().try_get_matches_from(line) {
                     panic!("kubectl {args:?}: {error}");
                 }

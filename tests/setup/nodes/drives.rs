@@ -9,7 +9,7 @@ use std::time::Duration;
 use storage_drive::folder;
 use tokio::task::JoinHandle;
 
-const ADD: &str = "store pool add --socket 1 --drives new/{0...1}";
+const ADD: &str = "storage pool add --site 1 --drives new/{0...1}";
 
 /// Creates a site with the bucket `photos`, whose nodes are in the directories `1` to `3`.
 async fn three_nodes(dir: &Path) -> Vec<Site> {
@@ -23,7 +23,7 @@ async fn three_nodes(dir: &Path) -> Vec<Site> {
     for (number, line) in (2..).zip(lines) {
         nodes.push(start(dir, &number.to_string(), &format!("fra {}", line.split_once(' ').unwrap().1)).await);
     }
-    succeeds(dir, "status --socket 1").await;
+    succeeds(dir, "status --site 1").await;
     nodes
 }
 
@@ -105,10 +105,10 @@ async fn a_store_moves_to_new_disks_in_its_machines_without_a_failed_request() {
     for _ in 0..2 {
         assert!(said(dir, ADD, 0).contains("pool 2 is active"));
     }
-    prints(dir, "store nodes --site 3/fra", &["HEALTHY", "1,2 ", "2,2004,2005"]).await;
-    succeeds(dir, "store pool drain 1 --wait --socket 2").await;
+    prints(dir, "storage nodes --site 3/fra", &["HEALTHY", "1,2 ", "2,2004,2005"]).await;
+    succeeds(dir, "storage pool drain 1 --wait --site 2").await;
     assert!(uses(&nodes[2], &dir.join("3/fra/drives")));
-    assert!(said(dir, "store pool remove 1 --socket 3", 0).contains("its drives can be unplugged"));
+    assert!(said(dir, "storage pool remove 1 --site 3", 0).contains("its drives can be unplugged"));
     for (number, node) in (1..).zip(&nodes) {
         let old = dir.join(format!("{number}/fra/drives"));
         until("the old drives are released", async || !uses(node, &old)).await;
@@ -124,7 +124,7 @@ async fn a_store_moves_to_new_disks_in_its_machines_without_a_failed_request() {
     nodes[..2].iter().for_each(|node| node.spawn());
     holds(&nodes[0], &written).await;
     nodes[2].spawn();
-    succeeds(dir, "status --socket 3").await;
+    succeeds(dir, "status --site 3").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -135,38 +135,38 @@ async fn a_node_with_two_pools_is_replaced_and_a_drain_outlasts_restarts() {
     let mut nodes = three_nodes(dir).await;
     let load = Load::start(&nodes[1], 0);
     said(dir, ADD, 0);
-    succeeds(dir, "store heal-status --socket 1").await;
+    succeeds(dir, "storage status --site 1").await;
 
     nodes.pop().unwrap().kill().await;
     for lost in ["3", "new/0-node3", "new/1-node3"] {
         fs::remove_dir_all(dir.join(lost)).unwrap();
     }
-    assert!(said(dir, "store pool add --socket 1 --drives new/2", 64).contains("node3"));
-    fs::write(dir.join("token"), said(dir, "site 1/fra --print-token", 0)).unwrap();
-    assert!(said(dir, "site other --token-file token --node node3", 64).contains("1 in pool 1, 2 in pool 2"));
+    assert!(said(dir, "storage pool add --site 1 --drives new/2", 64).contains("node3"));
+    fs::write(dir.join("token"), said(dir, "serve 1/fra --print-token", 0)).unwrap();
+    assert!(said(dir, "serve other --token-file token --node node3", 64).contains("1 in pool 1, 2 in pool 2"));
     nodes.push(start(dir, "3", "fra --token-file ../token --node node3 --listen 127.0.0.1:0 --drives a b c").await);
-    succeeds(dir, "store heal-status --socket 3").await;
+    succeeds(dir, "storage status --site 3").await;
     assert_eq!(["a", "b", "c"].map(|drive| folder::inspect(&dir.join("3").join(drive)).unwrap().slot), [2, 4, 5]);
     let (mut written, _) = load.finish().await;
     nodes[0].kill().await;
     holds(&nodes[2], &written).await;
     nodes[0].spawn();
-    succeeds(dir, "store heal-status --socket 1").await;
+    succeeds(dir, "storage status --site 1").await;
 
     let load = Load::start(&nodes[1], 1_000_000);
-    succeeds(dir, "store pool drain 2 --socket 1").await;
+    succeeds(dir, "storage pool drain 2 --site 1").await;
     for node in [&nodes[0], &nodes[2]] {
         node.kill().await;
         node.spawn();
-        succeeds(dir, "store nodes --site 2/fra").await;
+        succeeds(dir, "storage nodes --site 2/fra").await;
     }
-    succeeds(dir, "store pool drain 2 --wait --socket 2").await;
+    succeeds(dir, "storage pool drain 2 --wait --site 2").await;
 
     // A node that misses the removal keeps its entry, until the command is repeated as it says.
     nodes[0].kill().await;
-    prints(dir, "store pool remove 2 --socket 2", &["repeat the command", "node1"]).await;
+    prints(dir, "storage pool remove 2 --site 2", &["repeat the command", "node1"]).await;
     nodes[0].spawn();
-    prints(dir, "store pool remove 2 --socket 2", &["its drives can be unplugged"]).await;
+    prints(dir, "storage pool remove 2 --site 2", &["its drives can be unplugged"]).await;
     assert!((1..=3).all(|node| !configuration(dir, node).contains("nodes_of_pool")));
     written.extend(load.finish().await.0);
 
@@ -174,7 +174,7 @@ async fn a_node_with_two_pools_is_replaced_and_a_drain_outlasts_restarts() {
     nodes[2].kill().await;
     nodes[2].spawn();
     holds(&nodes[2], &written).await;
-    succeeds(dir, "status --socket 1").await;
+    succeeds(dir, "status --site 1").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -194,12 +194,12 @@ async fn a_pool_that_only_some_nodes_list_is_withdrawn_or_completed_and_abandone
         let shared = "\ncluster:\n  pools: [{id: 2, nodes_of_pool: 1, drives_per_node: 2}]\n";
         nodes[0].edit("store.yaml", "\ncluster:\n", shared);
         nodes[0].spawn();
-        prints(dir, "store nodes --site 1/fra", &["pool 2 is not attached yet", "configuration: node2, node3"]).await;
+        prints(dir, "storage nodes --site 1/fra", &["pool 2 is not attached yet", "configuration: node2, node3"]).await;
         assert!(folder::inspect(&drives[0]).is_err());
     };
     list_at_first_node().await;
-    prints(dir, "store pool remove 2 --socket 1", &["was never attached"]).await;
-    succeeds(dir, "store nodes --site 1/fra").await;
+    prints(dir, "storage pool remove 2 --site 1", &["was never attached"]).await;
+    succeeds(dir, "storage nodes --site 1/fra").await;
     let (written, _) = load.finish().await;
     list_at_first_node().await;
     succeeds(dir, ADD).await;
@@ -209,8 +209,8 @@ async fn a_pool_that_only_some_nodes_list_is_withdrawn_or_completed_and_abandone
     }
     fs::remove_dir_all(dir.join("new")).unwrap();
     nodes.iter().for_each(|node| node.spawn());
-    prints(dir, "store nodes --site 1/fra", &["pool abandon 2"]).await;
-    succeeds(dir, "store pool abandon 2 --accept-data-loss --socket 1").await;
+    prints(dir, "storage nodes --site 1/fra", &["pool abandon 2"]).await;
+    succeeds(dir, "storage pool abandon 2 --accept-data-loss --site 1").await;
     holds(&nodes[2], &written).await;
-    succeeds(dir, "store nodes --site 1/fra").await;
+    succeeds(dir, "storage nodes --site 1/fra").await;
 }

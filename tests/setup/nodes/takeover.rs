@@ -24,9 +24,9 @@ async fn the_replicator_keeps_its_peers_and_what_it_holds_back_when_the_first_no
     let dir = dir.path();
     let [first, second, third, fourth] = four_nodes(dir).await;
     let (ams, node2, node3) = (peer(dir).await, dir.join("2/fra-node2"), dir.join("3/fra-node3"));
-    succeeds(dir, "store move-primary node1 --socket 1/fra").await;
+    succeeds(dir, "storage move-primary node1 --site 1/fra").await;
     // Only `ISTHMUS_ZONE` puts node4 into zone b. Without it, the loss of zone a would count as a loss of data.
-    prints(dir, "status --socket 4", &["losing zone a or b stops writes"]).await;
+    prints(dir, "status --site 4", &["losing zone a or b stops writes"]).await;
 
     until("node2 has the rule", async || node2.join(RULE).exists()).await;
     let rule = fs::read_to_string(node2.join(RULE)).unwrap() + "  brake: {percent: 1, minVersions: 1}\n";
@@ -34,7 +34,7 @@ async fn the_replicator_keeps_its_peers_and_what_it_holds_back_when_the_first_no
     until("node3 has the edit", async || fs::read_to_string(node3.join(RULE)).is_ok_and(|it| it == rule)).await;
     // The peer refuses keys outside this prefix.
     harness::rewrite(&dir.join("peer/ams/rules/peer-fra.yaml"), "bucket: photos", "bucket: photos, prefix: k");
-    prints(dir, "status --socket peer", &["photos/k"]).await;
+    prints(dir, "status --site peer", &["photos/k"]).await;
     put(&second, "refused").await;
     until_link(&node3, |link| link.parked_versions > 0).await;
     for key in ["k1", "k2"] {
@@ -43,7 +43,7 @@ async fn the_replicator_keeps_its_peers_and_what_it_holds_back_when_the_first_no
         second.s3.delete_object().bucket("photos").key(key).send().await.unwrap();
         until_link(&node3, |link| link.braked_versions > 0 || key == "k1").await;
     }
-    succeeds(dir, "suspend --peer ams --socket 4").await;
+    succeeds(dir, "peer suspend ams --site 4").await;
     put(&third, "k3").await;
 
     drop(first);
@@ -54,17 +54,17 @@ async fn the_replicator_keeps_its_peers_and_what_it_holds_back_when_the_first_no
     until_link(&node3, |link| link.suspended.is_some()).await;
     assert!(ams.s3.head_object().bucket("photos").key("k3").send().await.is_err());
     for node in 2..=4 {
-        prints(dir, &format!("status --socket {node}"), &["node1 is down"]).await;
-        prints(dir, &format!("store heal-status --config {node}"), &["node1 is down", "fra-node3/drives"]).await;
+        prints(dir, &format!("status --site {node}"), &["node1 is down"]).await;
+        prints(dir, &format!("storage status --site {node}"), &["node1 is down", "fra-node3/drives"]).await;
     }
-    succeeds(dir, "resume --peer ams --socket 2").await;
+    succeeds(dir, "peer resume ams --site 2").await;
     assert_eq!(arrives(&ams.s3, "k3").await, b"k3");
     until_link(&node3, |link| link.parked_versions > 0 && link.braked_versions > 0).await;
     assert_eq!(arrives(&ams.s3, "k2").await, b"k2");
 
-    fs::write(dir.join("token"), said(dir, "site 2/fra-node2 --print-token", 0)).unwrap();
+    fs::write(dir.join("token"), said(dir, "serve 2/fra-node2 --print-token", 0)).unwrap();
     let first = start(dir, "1", "fra --token-file ../token --node node1 --listen 127.0.0.1:0").await;
-    succeeds(dir, "store move-primary node1 --socket 1/fra").await;
+    succeeds(dir, "storage move-primary node1 --site 1/fra").await;
     put(&first, "k4").await;
     assert_eq!(arrives(&ams.s3, "k4").await, b"k4");
     until("it has the rule", async || fs::read_to_string(dir.join("1/fra").join(RULE)).is_ok_and(|it| it == rule))
@@ -88,9 +88,9 @@ async fn writes_resume_when_the_disks_of_two_nodes_are_mounted_late() {
         fs::create_dir(mount_point).unwrap();
     }
     nodes.iter().for_each(|node| node.spawn());
-    prints(dir, "status --socket 2", &["replication is paused", "check their disks"]).await;
+    prints(dir, "status --site 2", &["replication is paused", "check their disks"]).await;
     disks.iter().for_each(|(disk, mount_point)| fs::rename(disk, mount_point).unwrap());
     put(&nodes[2], "after").await;
     assert_eq!(arrives(&nodes[3].s3, "before").await, b"before");
-    succeeds(dir, "status --socket 3").await;
+    succeeds(dir, "status --site 3").await;
 }

@@ -106,7 +106,7 @@ async fn conflicts_keep_all_objects_and_the_printed_commands_resolve_them() {
     }
     fra.until_prints("status", &["a conflict stops the replication of twice"]).await;
     fra.create_bucket("shared").await;
-    fra.until_prints("failover plan --peer ams", &[") is in conflict with ams; see CONFLICT"]).await;
+    fra.until_prints("failover plan ams", &[") is in conflict with ams; see CONFLICT"]).await;
     ams.until_bucket("empty", false).await;
     assert!(!fra.has_bucket("forced").await && !fra.has_bucket("written").await);
     assert_eq!(

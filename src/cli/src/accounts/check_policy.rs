@@ -4,7 +4,7 @@
 use crate::shared::client::{api, call};
 use crate::shared::output::{self, Format};
 use crate::shared::socket::Error;
-use crate::shared::target::{SiteArgs, TargetArgs};
+use crate::shared::target::TargetArgs;
 use anyhow::{anyhow, bail};
 use isthmus_config as config;
 use isthmus_support::exit;
@@ -29,7 +29,7 @@ const ANONYMOUS: &str = "anonymous";
 pub struct Args {
     /// Read the users from this site or store configuration instead of asking a running process, which also knows
     /// StoreUsers and users created with the CLI.
-    #[arg(long, value_name = "FILE", conflicts_with = "socket", conflicts_with_all = SiteArgs::IDS)]
+    #[arg(long, value_name = "FILE", conflicts_with_all = TargetArgs::IDS)]
     config: Option<PathBuf>,
     #[command(flatten)]
     target: TargetArgs,
@@ -47,7 +47,7 @@ pub struct Args {
     #[arg(long, value_name = "NAME|FILE")]
     object_acl: Option<String>,
     /// Set a condition key of the request, such as `aws:SourceIp=10.1.2.3`. Can be repeated.
-    #[arg(long = "with", value_name = "KEY=VALUE")]
+    #[arg(long = "condition", value_name = "KEY=VALUE")]
     facts: Vec<String>,
     /// User name, or `anonymous`.
     user: String,

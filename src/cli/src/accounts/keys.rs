@@ -1,5 +1,7 @@
 //! `isthmus key`. Names, policies and one's own keys go through the admin API, because the socket has no user.
-use super::{KeyArgs, KeyVerb, Named, bucket_key, print, print_answer, print_key, revoke, view_key};
+use super::{
+    KeyArgs, Named, ask, bucket_key, change_one, list, print, print_answer, print_key, revoke, rotate, show, view_key,
+};
 use crate::RequestArgs;
 use crate::accounts::check_policy::print_warnings;
 use crate::shared::client::{api, call};
@@ -11,9 +13,10 @@ use clap::{ArgGroup, Subcommand};
 use isthmus_support::exit;
 use std::path::PathBuf;
 use storage_core::access::user_policy_warnings;
-use storage_services::account::{AccountAnswer, AccountList, GivenKey, ListedUser};
+use storage_services::account::AccountRequest::{AddKey, DisableKey, RemoveKey};
+use storage_services::account::{AccountAnswer, AccountList, AccountRequest, GivenKey, ListedUser};
 
-// This repeats variants of `KeyVerb`, which is a released, exhaustive enum and so cannot get new variants or fields.
+/// The subcommands of `isthmus key`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum KeyCommand {
     /// Create an access key for one bucket, for yourself or for a user, and print the secret key once.
@@ -102,6 +105,14 @@ pub(crate) struct OneKey {
     request: RequestArgs,
 }
 
+impl OneKey {
+    /// Applies the change that `request_for` makes of the access key.
+    async fn change(self, request_for: impl FnOnce(String) -> AccountRequest, done: &str) -> u8 {
+        let change = request_for(self.name.clone());
+        change_one(&Named { name: self.name, request: self.request }, change, done).await
+    }
+}
+
 #[derive(clap::Args, Debug, Default, PartialEq)]
 pub(crate) struct Details {
     /// Label the key with this name.
@@ -140,11 +151,13 @@ impl Details {
 impl KeyCommand {
     /// Runs the command and returns its exit code.
     pub async fn run(self) -> Result<u8, Error> {
-        let verb = match self {
+        match self {
             Self::Add { user: Some(user), bucket: None, details, key, request, .. }
                 if details == Details::default() =>
             {
-                KeyVerb::Add { user, key, request }
+                let change = AddKey { user: user.clone(), key: key.given().map_err(Error::refused)? };
+                let answer = ask(&request, &change).await?;
+                Ok(print_key(&request, &answer, &format!("key for {user} created")).await)
             }
             Self::Add { user, bucket: Some(path), access, at: Some(at), details, key, request } => {
                 if access.is_some_and(|access| access != "read") {
@@ -154,7 +167,7 @@ impl KeyCommand {
                 let settings = details.settings(key.clone()).map_err(Error::refused)?;
                 let (path, user) = (path.trim_start_matches("s3://"), user.as_deref());
                 let wanted = view_key::Wanted { path, at: &at, user, access_key: key.access_key.as_deref() };
-                return view_key::add(&request, wanted, &settings).await;
+                view_key::add(&request, wanted, &settings).await
             }
             Self::Add { user, bucket, access, details, key, request, .. } => {
                 let key = key.given().map_err(Error::refused)?;
@@ -171,25 +184,28 @@ impl KeyCommand {
                 let query = [("user", user.as_deref()), ("access_key", key.access_key.as_deref())];
                 let query = Vec::from_iter(query.into_iter().filter_map(|(name, value)| Some((name, value?))));
                 let answer = send(&request, api::ADD_KEY, &query, &settings).await?;
-                return Ok(print_key(&request, &answer, "key created").await);
+                Ok(print_key(&request, &answer, "key created").await)
             }
             Self::Set { access_key, details, no_policy, secret_key_file, expires, no_expiry, request } => {
                 let key = KeyArgs { access_key: None, secret_key_file, expires };
                 let settings = key.given().and_then(|key| details.settings(key)).map_err(Error::refused)?;
                 let settings = api::KeySettings { remove_policy: no_policy, remove_expiry: no_expiry, ..settings };
                 let answer = send(&request, api::CHANGE_KEY, &[("access_key", &access_key)], &settings).await?;
-                return Ok(print_answer(request.output, &answer, "changed"));
+                Ok(print_answer(request.output, &answer, "changed"))
             }
-            Self::Revoke(OneKey { name, request }) => return revoke::run(&request, &name).await,
-            Self::List { own: true, request } => return list_own(&request).await,
-            Self::List { own: false, request } => KeyVerb::List(request),
-            Self::Show(OneKey { name, request }) => KeyVerb::Show(Named { name, request }),
-            Self::Disable(OneKey { name, request }) => KeyVerb::Disable(Named { name, request }),
-            Self::Enable(OneKey { name, request }) => KeyVerb::Enable(Named { name, request }),
-            Self::Remove(OneKey { name, request }) => KeyVerb::Remove(Named { name, request }),
-            Self::Rotate { user, overlap, key, request } => KeyVerb::Rotate { user, overlap, key, request },
-        };
-        Ok(super::key(&verb).await)
+            Self::Revoke(OneKey { name, request }) => revoke::run(&request, &name).await,
+            Self::List { own: true, request } => list_own(&request).await,
+            Self::List { own: false, request } => Ok(list(&request, print::keys).await),
+            Self::Show(OneKey { name, request }) => Ok(show(&Named { name, request }, print::key).await),
+            Self::Disable(key) => {
+                Ok(key.change(|access_key| DisableKey { access_key, disabled: true }, "disabled").await)
+            }
+            Self::Enable(key) => {
+                Ok(key.change(|access_key| DisableKey { access_key, disabled: false }, "enabled").await)
+            }
+            Self::Remove(key) => Ok(key.change(|access_key| RemoveKey { access_key }, "removed").await),
+            Self::Rotate { user, overlap, key, request } => rotate::run(&request, &user, &overlap, &key).await,
+        }
     }
 }
 

@@ -278,8 +278,11 @@ fn peer_document(name: &str, port: u16) -> String {
 /// Starts a process with the configuration `ROLE.yaml` in `dir`, where it also logs.
 pub(super) fn spawn(role: &str, dir: &Path) -> anyhow::Result<Child> {
     let log = std::fs::OpenOptions::new().create(true).append(true).open(dir.join("log"))?;
+    let only: &[&str] = if role == "site" { &[] } else { &["--only", role] };
     Command::new(std::env::current_exe().context("cannot find the isthmus executable")?)
-        .args([role, "--config"])
+        .arg("serve")
+        .args(only)
+        .arg("--config")
         .arg(dir.join(format!("{role}.yaml")))
         .stdin(std::process::Stdio::null())
         .stdout(log.try_clone()?)

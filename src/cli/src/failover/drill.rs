@@ -141,7 +141,7 @@ async fn start(run: &Run) -> u8 {
 async fn run_to_end(run: &Run) -> Result<Report, socket::Error> {
     let deadline = run.deadline.unwrap_or(run.duration.saturating_add(BESIDE_MILLIS));
     let query = [
-        ("peer", run.peer.name().to_owned()),
+        ("peer", run.peer.name.clone()),
         ("type", run.kind.name().into()),
         ("direction", run.direction.name().into()),
         ("duration_millis", run.duration.to_string()),

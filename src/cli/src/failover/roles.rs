@@ -165,12 +165,12 @@ impl RoleCommand {
             Self::Switch { peer, timeout, maintenance, without, skip, strict, group: GroupName { group } } => {
                 consent(&peer.request, &group).await?;
                 if strict || !peer.request.output.is_data() {
-                    surprises::check(&peer.request, &group, peer.name(), strict).await?;
+                    surprises::check(&peer.request, &group, &peer.name, strict).await?;
                 }
                 surprises::warn_of_options(&skip, maintenance);
                 let [without, skip] = [without, skip].map(|list| list.join(","));
                 let mut query =
-                    vec![("to", peer.name()), ("without", &*without), ("maintenance", bool_parameter(maintenance))];
+                    vec![("to", &*peer.name), ("without", &*without), ("maintenance", bool_parameter(maintenance))];
                 query.extend(skipped_buckets_parameter(&skip));
                 switch(&peer.request, &group, query, timeout).await
             }

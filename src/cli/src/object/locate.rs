@@ -13,23 +13,6 @@ use isthmus_report::{LinkReport, PeerReport};
 use isthmus_support::exit;
 use std::time::Duration;
 
-/// Arguments of `isthmus object locate`.
-#[derive(clap::Args, Debug)]
-pub struct Args {
-    #[command(flatten)]
-    request: RequestArgs,
-    /// Object to explain. Append `?versionId=ID` to select one version, even a permanently deleted one.
-    #[arg(value_name = "BUCKET/KEY", required_unless_present = "peer")]
-    object: Option<String>,
-    /// Explain why this peer is behind, instead of explaining an object.
-    #[arg(long, value_name = "PEER", conflicts_with = "object")]
-    peer: Option<String>,
-    /// Measure the link to the peer by filling it with test data, for 20 seconds unless a number is given.
-    #[arg(long, value_name = "SECONDS", requires = "peer", conflicts_with = "object", num_args = 0..=1)]
-    #[arg(default_missing_value = "20", value_parser = parse_seconds)]
-    measure: Option<u64>,
-}
-
 /// A peer in the JSON output.
 #[derive(serde::Serialize)]
 struct PeerWithTransport {
@@ -40,15 +23,7 @@ struct PeerWithTransport {
     unchecked: UncheckedSections,
 }
 
-/// Prints the explanation. Exit code: 0 if every version is replicated, 1 if one is not, 2 if unknown, 64 if the object
-/// does not exist at this site.
-pub async fn run(args: &Args) -> u8 {
-    match &args.peer {
-        Some(name) => peer(&args.request, name, args.measure).await.unwrap_or_else(|e| e.report()),
-        None => object(&args.request, args.object.as_deref().unwrap_or_default()).await,
-    }
-}
-
+/// Arguments of `isthmus object locate`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct OneObject {
     /// Object to explain. Append `?versionId=ID` to select one version, even a permanently deleted one.
@@ -58,6 +33,8 @@ pub(crate) struct OneObject {
     pub request: RequestArgs,
 }
 
+/// Prints the explanation. Exit code: 0 if every version is replicated, 1 if one is not, 2 if unknown, 64 if the object
+/// does not exist at this site.
 pub(crate) async fn object(request: &RequestArgs, named: &str) -> u8 {
     let (object, version) = named.rsplit_once("?versionId=").map_or((named, None), |(object, id)| (object, Some(id)));
     let Some((bucket, key)) = object.split_once('/') else {

@@ -42,7 +42,7 @@ fn print_details(report: &ContentsReport) {
 /// Restores this site from a peer. Exit code: 0 if this site has everything that the peer has, 1 if not, and 2 if this site does
 /// not answer.
 pub(crate) async fn run(args: &Args) -> Result<u8, Error> {
-    let (request, peer) = (&args.peer.request, args.peer.name());
+    let (request, peer) = (&args.peer.request, args.peer.name.as_str());
     let report = follow(&request.socket, peer, args.bucket.as_deref(), true).await?;
     let missing = (!report.missing_buckets.is_empty())
         .then(|| format!("not created: {}", some_of(&report.missing_buckets, ", ")));

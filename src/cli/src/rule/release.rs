@@ -16,9 +16,9 @@ pub struct Args {
 pub async fn run(args: &Args) -> u8 {
     let site = &args.rule.request.socket;
     let send = async |rule: &str| call(site, api::RELEASE_DELETES).query(&[("rule", rule)]).send().await;
-    let report = or_report!(for_rule(site, args.rule.name(), send).await);
+    let report = or_report!(for_rule(site, &args.rule.name, send).await);
     output::data_or(args.rule.request.output, &report, || match report.deletes {
-        0 => say!("NONE  the mass-delete brake of rule {} is holding no deletes", args.rule.name()),
+        0 => say!("NONE  the mass-delete brake of rule {} is holding no deletes", args.rule.name),
         n => say!("RELEASED  {} will now replicate. Next: isthmus rule backlog", output::count(n, "delete")),
     });
     exit::OK

@@ -9,47 +9,28 @@ use isthmus_report::LinkReport;
 use isthmus_support::exit;
 use isthmus_support::words::printable;
 
-/// Arguments of `isthmus rule suspend` and `isthmus rule resume`.
-#[derive(clap::Args, Debug)]
-pub struct Args {
-    #[command(flatten)]
-    request: RequestArgs,
-    /// Select the links of this ReplicationRule.
-    #[arg(long, value_name = "RULE", required_unless_present_any = ["peer", "name"])]
-    rule: Option<String>,
-    /// Select the links to this Peer; with --rule, only that rule's link.
-    #[arg(long, value_name = "PEER")]
-    peer: Option<String>,
-    /// Name of the rule, in place of --rule.
-    #[arg(value_name = "RULE", conflicts_with = "rule")]
-    name: Option<String>,
-}
-
-impl Args {
-    pub(crate) fn new(rule: Option<String>, peer: Option<String>, request: RequestArgs) -> Args {
-        Args { request, rule, peer, name: None }
-    }
-
-    fn rule(&self) -> Option<&str> {
-        self.rule.as_deref().or(self.name.as_deref())
-    }
+/// The links of a rule, those to a peer, or with both names the rule's link to the peer.
+pub(crate) struct Selection {
+    pub request: RequestArgs,
+    pub rule: Option<String>,
+    pub peer: Option<String>,
 }
 
 /// Pauses replication; changes stay in the change feed. Exit code: 0 on success, 2 on failure, 64 if the rule or peer
 /// does not exist.
-pub async fn suspend(args: &Args) -> u8 {
-    let links = or_report!(ask(args, api::SUSPEND_REPLICATION).await);
-    let resume = match (args.rule(), args.peer.as_deref()) {
+pub(crate) async fn suspend(selection: &Selection) -> u8 {
+    let links = or_report!(ask(selection, api::SUSPEND_REPLICATION).await);
+    let resume = match (selection.rule.as_deref(), selection.peer.as_deref()) {
         (Some(rule), Some(peer)) => format!("isthmus rule resume {rule} --peer {peer}"),
         (Some(rule), None) => format!("isthmus rule resume {rule}"),
         (None, peer) => format!("isthmus peer resume {}", peer.unwrap_or_default()),
     };
-    let site = crate::shared::target::option_for(&args.request.socket);
+    let site = crate::shared::target::option_for(&selection.request.socket);
     let count = output::count(links.len(), "link");
     let headline =
         format!("SUSPENDED  {count}, also after a restart; peers still send to this site. Next: {resume}{site}");
-    print(args.request.output, &headline, &links);
-    warn_of_detours(&args.request).await;
+    print(selection.request.output, &headline, &links);
+    warn_of_detours(&selection.request).await;
     exit::OK
 }
 
@@ -68,8 +49,8 @@ pub(crate) fn detour_lines(detours: &[Detour], format: Format) -> String {
 
 /// Resumes replication. Exit code: 0 on success, 1 if a link remains suspended for another reason, 2 on failure, 64 if
 /// the rule or peer does not exist.
-pub async fn resume(args: &Args) -> u8 {
-    let links = or_report!(ask(args, api::RESUME_REPLICATION).await);
+pub(crate) async fn resume(selection: &Selection) -> u8 {
+    let links = or_report!(ask(selection, api::RESUME_REPLICATION).await);
     let suspended = links.iter().filter(|l| l.suspended.is_some()).count();
     let headline = match suspended {
         0 => format!("RESUMED  {}", output::count(links.len(), "link")),
@@ -78,17 +59,20 @@ pub async fn resume(args: &Args) -> u8 {
             output::count(links.len(), "link")
         ),
     };
-    print(args.request.output, &headline, &links);
+    print(selection.request.output, &headline, &links);
     if suspended == 0 { exit::OK } else { exit::DEGRADED }
 }
 
-async fn ask(args: &Args, operation: api::Operation<Vec<LinkReport>>) -> Result<Vec<LinkReport>, socket::Error> {
-    let site = &args.request.socket;
+async fn ask(
+    selection: &Selection,
+    operation: api::Operation<Vec<LinkReport>>,
+) -> Result<Vec<LinkReport>, socket::Error> {
+    let site = &selection.request.socket;
     let send = async |rule: Option<(&str, &str)>| {
-        let query = Vec::from_iter(rule.into_iter().chain(args.peer.as_deref().map(|peer| ("peer", peer))));
+        let query = Vec::from_iter(rule.into_iter().chain(selection.peer.as_deref().map(|peer| ("peer", peer))));
         call(site, operation.clone()).query(&query).send().await
     };
-    match args.rule() {
+    match selection.rule.as_deref() {
         Some(name) => for_rule(site, name, async |rule| send(Some(("rule", rule))).await).await,
         None => send(None).await,
     }

@@ -43,7 +43,7 @@ struct Comparison {
 pub async fn run(args: &Args) -> u8 {
     let site = &args.rule.request.socket;
     let report =
-        or_report!(for_rule(site, args.rule.name(), async |rule| compare(site, rule, &args.comparison).await).await);
+        or_report!(for_rule(site, &args.rule.name, async |rule| compare(site, rule, &args.comparison).await).await);
     output::data_or(args.rule.request.output, &report, || {
         say_all!(crate::shared::target::hinted(&text(&output::escaped(&report))))
     });

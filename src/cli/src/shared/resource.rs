@@ -16,29 +16,25 @@ use std::time::Duration;
 /// Timeout of a change to resources. The other site may have to call back, and both wait until their resources are applied.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// Defines the arguments of a command for one resource. The name is positional, but an option for it is accepted too.
-macro_rules! subject {
-    ($name:ident, $option:literal, $value:literal, $help:literal) => {
-        #[derive(clap::Args, Debug)]
-        pub(crate) struct $name {
-            #[arg(value_name = $value, help = $help, required_unless_present = "by_option")]
-            name: Option<String>,
-            #[arg(long = $option, value_name = $value, hide = true, conflicts_with = "name")]
-            by_option: Option<String>,
-            #[command(flatten)]
-            pub request: RequestArgs,
-        }
-
-        impl $name {
-            pub fn name(&self) -> &str {
-                self.name.as_ref().or(self.by_option.as_ref()).expect("clap asks for one of them")
-            }
-        }
-    };
+/// Arguments of a command for one peer.
+#[derive(clap::Args, Debug)]
+pub(crate) struct OnePeer {
+    /// Name of the peer.
+    #[arg(value_name = "PEER")]
+    pub name: String,
+    #[command(flatten)]
+    pub request: RequestArgs,
 }
 
-subject!(OnePeer, "peer", "PEER", "Name of the peer");
-subject!(OneRule, "rule", "RULE", "Name of the rule, or of a bucket that has only one");
+/// Arguments of a command for one rule.
+#[derive(clap::Args, Debug)]
+pub(crate) struct OneRule {
+    /// Name of the rule, or of a bucket that has only one.
+    #[arg(value_name = "RULE")]
+    pub name: String,
+    #[command(flatten)]
+    pub request: RequestArgs,
+}
 
 /// The value of an option that turns a setting on or off.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]

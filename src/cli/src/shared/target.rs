@@ -12,7 +12,6 @@ use anyhow::{Context, bail, ensure};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, FromArgMatches};
 use isthmus_support::words::{printable, shell_word};
-use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -30,44 +29,51 @@ struct Named {
     options: String,
 }
 
-/// `--site`, and the options of earlier releases for a site on the network.
+/// The options that select a site.
 #[derive(clap::Args, Debug, Default)]
-pub(crate) struct SiteArgs {
+pub(crate) struct TargetArgs {
     /// Use the site with this profile, directory or S3 endpoint. An endpoint needs ISTHMUS_ACCESS_KEY and ISTHMUS_SECRET_KEY.
     /// Default: ISTHMUS_SITE, then the default profile, then a site in or directly below the current directory.
-    #[arg(short = 's', long = "site", value_name = "NAME|DIR|URL", conflicts_with_all = ["profile", "endpoint"])]
+    #[arg(short = 's', long = "site", value_name = "NAME|DIR|URL")]
     pub selected: Option<String>,
-    #[arg(long, hide = true, value_name = "NAME", conflicts_with_all = ["endpoint", "endpoint_ca"])]
-    profile: Option<String>,
-    #[arg(long, hide = true, value_name = "URL")]
-    endpoint: Option<String>,
     /// Trust the CA certificates in this PEM file for a --site URL. Default: AWS_CA_BUNDLE, or the system's CAs.
     #[arg(long, value_name = "FILE")]
     endpoint_ca: Option<String>,
 }
 
-impl SiteArgs {
+impl TargetArgs {
     /// The IDs of these options, for others that conflict with them.
-    pub const IDS: [&str; 4] = ["selected", "profile", "endpoint", "endpoint_ca"];
+    pub const IDS: [&str; 2] = ["selected", "endpoint_ca"];
 
-    fn is_given(&self) -> bool {
-        self.selected.is_some() || self.profile.is_some() || self.endpoint.is_some()
+    /// Whether an option selects the site.
+    pub fn is_given(&self) -> bool {
+        self.selected.is_some()
     }
 
-    /// Whether nothing but the variable of earlier releases selects a site. Commands that work only locally ignore it.
-    pub fn is_profile_variable(&self) -> bool {
-        !self.is_given()
-            && profiles::variable("ISTHMUS_SITE").is_none()
-            && profiles::variable("ISTHMUS_PROFILE").is_some()
+    /// Returns the selected site, and remembers its name for the commands that the output suggests.
+    pub fn resolve(&self) -> anyhow::Result<PathBuf> {
+        let site = self.locate()?;
+        if let Some(name) = self.name() {
+            let given = [("site", &self.selected), ("endpoint-ca", &self.endpoint_ca)];
+            let spelled = given.iter().filter_map(|(option, value)| Some(format_option(option, value.as_deref()?)));
+            NAMED.get_or_init(|| Named { site: site.clone(), name, options: spelled.collect() });
+        }
+        Ok(site)
+    }
+
+    /// Returns the value of `--site`, or else that of ISTHMUS_SITE.
+    fn name(&self) -> Option<String> {
+        self.selected.clone().or_else(|| profiles::variable("ISTHMUS_SITE"))
+    }
+
+    fn locate(&self) -> anyhow::Result<PathBuf> {
+        socket::find(self.selection()?.as_deref().unwrap_or(".")).map_err(anyhow::Error::msg)
     }
 
     /// Returns the selected site, if any, after checking that its keys are available. A local path is returned as it was typed.
-    pub fn resolve(&self) -> anyhow::Result<Option<String>> {
+    pub fn selection(&self) -> anyhow::Result<Option<String>> {
         let of_profile = |name: String| format!("{PROFILE_PREFIX}{name}");
-        let endpoint = self.endpoint.as_deref().map(profiles::parse_endpoint).transpose()?;
-        let typed = (self.selected.clone().or(endpoint).or(self.profile.clone().map(of_profile)))
-            .or_else(|| profiles::variable("ISTHMUS_SITE"))
-            .or_else(|| profiles::variable("ISTHMUS_PROFILE").map(of_profile));
+        let typed = self.name();
         let default = typed.is_none().then(profiles::default).flatten().map(of_profile);
         if let Some(profile) =
             default.as_ref().filter(|_| Path::new("site.yaml").exists() || Path::new(socket::SOCKET).exists())
@@ -111,41 +117,6 @@ fn interpret(typed: &str) -> anyhow::Result<String> {
 /// Returns the site that an argument names in the way of `--site`.
 pub(crate) fn find(typed: &str) -> anyhow::Result<PathBuf> {
     socket::find(&interpret(typed)?).map_err(anyhow::Error::msg)
-}
-
-/// The options that select a site.
-#[derive(clap::Args, Debug, Default)]
-pub(crate) struct TargetArgs {
-    #[arg(long, hide = true, value_name = "PATH", value_parser = socket::find, conflicts_with_all = SiteArgs::IDS)]
-    socket: Option<PathBuf>,
-    #[command(flatten)]
-    pub site: SiteArgs,
-}
-
-impl TargetArgs {
-    /// Whether an option selects the site.
-    pub fn is_given(&self) -> bool {
-        self.socket.is_some() || self.site.is_given()
-    }
-
-    /// Returns the selected site, and remembers its name for the commands that the output suggests.
-    pub fn resolve(&self) -> anyhow::Result<PathBuf> {
-        let site = self.locate()?;
-        let variable = || profiles::variable("ISTHMUS_SITE").filter(|_| !self.is_given());
-        if let Some(name) = self.site.selected.clone().or_else(variable) {
-            let given = [("site", &self.site.selected), ("endpoint-ca", &self.site.endpoint_ca)];
-            let spelled = given.iter().filter_map(|(option, value)| Some(format_option(option, value.as_deref()?)));
-            NAMED.get_or_init(|| Named { site: site.clone(), name, options: spelled.collect() });
-        }
-        Ok(site)
-    }
-
-    fn locate(&self) -> anyhow::Result<PathBuf> {
-        match &self.socket {
-            Some(socket) => Ok(socket.clone()),
-            None => socket::find(self.site.resolve()?.as_deref().unwrap_or(".")).map_err(anyhow::Error::msg),
-        }
-    }
 }
 
 fn format_option(option: &str, value: &str) -> String {
@@ -220,57 +191,34 @@ pub(crate) fn remote(site: &Path) -> anyhow::Result<Option<Remote>> {
     .map(Some)
 }
 
-/// The site that the command line selects.
-#[derive(Debug)]
-pub struct Target(PathBuf);
-
-impl Deref for Target {
-    type Target = PathBuf;
-
-    fn deref(&self) -> &PathBuf {
-        &self.0
-    }
-}
-
-/// The options behind [`RequestArgs`].
+/// The options behind [`RequestArgs`], which resolves the site while it is parsed.
 #[derive(clap::Args)]
 struct RequestOptions {
     #[command(flatten)]
-    target: Target,
+    target: TargetArgs,
     /// Choose the output format.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
 }
 
-/// Lets clap parse a type by converting other options, because it cannot derive one field from several of them.
-macro_rules! parsed_from {
-    ($parsed:ty, $options:ty, $convert:expr) => {
-        impl FromArgMatches for $parsed {
-            fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-                let convert: fn($options) -> anyhow::Result<Self> = $convert;
-                convert(<$options>::from_arg_matches(matches)?)
-                    .map_err(|why| clap::Error::raw(ErrorKind::ValueValidation, printable(&format!("{why:#}"))))
-            }
+impl FromArgMatches for RequestArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let RequestOptions { target, output } = RequestOptions::from_arg_matches(matches)?;
+        let invalid = |why: anyhow::Error| clap::Error::raw(ErrorKind::ValueValidation, printable(&format!("{why:#}")));
+        Ok(RequestArgs { socket: target.resolve().map_err(invalid)?, output })
+    }
 
-            fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-                Self::from_arg_matches(matches).map(|parsed| *self = parsed)
-            }
-        }
-
-        impl clap::Args for $parsed {
-            fn augment_args(command: Command) -> Command {
-                <$options>::augment_args(command)
-            }
-
-            fn augment_args_for_update(command: Command) -> Command {
-                <$options>::augment_args_for_update(command)
-            }
-        }
-    };
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|parsed| *self = parsed)
+    }
 }
 
-parsed_from!(Target, TargetArgs, |options| options.resolve().map(Target));
-parsed_from!(RequestArgs, RequestOptions, |options| Ok(RequestArgs {
-    socket: options.target.0,
-    output: options.output
-}));
+impl clap::Args for RequestArgs {
+    fn augment_args(command: Command) -> Command {
+        RequestOptions::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        RequestOptions::augment_args_for_update(command)
+    }
+}

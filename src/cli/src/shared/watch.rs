@@ -7,7 +7,6 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Arguments of the commands that show a state and support `--watch`.
 #[derive(clap::Args, Debug)]
-#[command(mut_arg("socket", |socket| socket.alias("config")))]
 pub struct WatchedArgs {
     #[command(flatten)]
     pub request: RequestArgs,

@@ -1,32 +1,14 @@
 //! `isthmus status --workers`: lists the background workers of a replicator and its store, with their state and last error.
-use crate::RequestArgs;
 use crate::shared::client::{api, call};
 use crate::shared::output::{self, Format, or_dash};
 use crate::shared::socket;
-use crate::shared::watch::Watch;
 use isthmus_report::WorkersReport;
 use isthmus_support::exit;
 use std::path::Path;
 use storage_core::worker::{WorkerState, WorkerStatus};
 
-/// Arguments of `isthmus status --workers`.
-#[derive(clap::Args, Debug)]
-pub struct Args {
-    #[command(flatten)]
-    request: RequestArgs,
-    /// Print JSON, like `--output json`.
-    #[arg(long, conflicts_with = "output")]
-    json: bool,
-    #[command(flatten)]
-    pub watch: Watch,
-}
-
 /// Prints the workers. Exit code: 0 if all are working, 1 if one is failing or stopped, 2 if the list is incomplete or a
 /// pass is stalled.
-pub async fn run(args: &Args) -> u8 {
-    show(&args.request.socket, if args.json { Format::Json } else { args.request.output }).await
-}
-
 pub(crate) async fn show(site: &Path, format: Format) -> u8 {
     let report = match call(site, api::LIST_WORKERS).send().await {
         Ok(report) => report,

@@ -4,7 +4,7 @@
 //! of the nodes is also available from the admin API.
 use crate::shared::client::{api, call};
 use crate::shared::output::{self, Format};
-use crate::shared::target::{SiteArgs, is_remote};
+use crate::shared::target::{TargetArgs, is_remote};
 use crate::shared::{socket, store_tables};
 use isthmus_config as config;
 use isthmus_config::setup::CONFIGURATION;
@@ -21,10 +21,8 @@ use storage_object::cluster::{ClusterReport, NodeRole};
 /// Arguments of all commands for nodes.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    #[arg(long, alias = "socket", hide = true, value_name = "FILE", conflicts_with_all = SiteArgs::IDS)]
-    config: Option<PathBuf>,
     #[command(flatten)]
-    site: SiteArgs,
+    target: TargetArgs,
     /// Choose the output format.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
@@ -32,18 +30,8 @@ pub struct Args {
 
 impl Args {
     fn selected(&self) -> Result<Option<PathBuf>, socket::Error> {
-        match &self.config {
-            Some(config) => Ok(Some(config.clone())),
-            None => Ok(self.site.resolve().map_err(socket::Error::refused)?.map(PathBuf::from)),
-        }
+        Ok(self.target.selection().map_err(socket::Error::refused)?.map(PathBuf::from))
     }
-}
-
-/// Arguments of `isthmus storage nodes`.
-#[derive(clap::Args, Debug)]
-pub struct StatusArgs {
-    #[command(flatten)]
-    request: Args,
 }
 
 /// Arguments of `isthmus storage move-primary`.
@@ -63,19 +51,15 @@ struct Status<'a> {
     report: &'a ClusterReport,
 }
 
-/// Prints the state of the nodes. Exit code: 0 if healthy, 1 if degraded, 2 if the node does not answer.
-pub async fn status(args: &Args) -> u8 {
-    send(args, Command::Status).await.map_or_else(|code| code, |report| exit_code(&report))
-}
-
 fn exit_code(report: &ClusterReport) -> u8 {
     if node_findings(report).is_empty() { exit::OK } else { exit::DEGRADED }
 }
 
-/// Prints the state of the nodes like [`status`], from the admin API if an endpoint or a profile is selected.
-pub async fn show(StatusArgs { request }: &StatusArgs) -> u8 {
+/// Prints the state of the nodes, from the admin API if an endpoint or a profile is selected. Exit code: 0 if healthy, 1 if
+/// degraded, 2 if the node does not answer.
+pub async fn show(request: &Args) -> u8 {
     let Some(site) = or_report!(request.selected()).filter(|site| is_remote(site)) else {
-        return status(request).await;
+        return send(request, Command::Status).await.map_or_else(|code| code, |report| exit_code(&report));
     };
     let Some(report) = or_report!(call(&site, api::GET_STORE).send().await).cluster else {
         return socket::Error::refused("this store runs on one machine, so it has no nodes").report();
@@ -97,8 +81,7 @@ pub async fn recover(args: &Args) -> u8 {
 /// Sends a command and prints its result. The error is the exit code.
 async fn send(args: &Args, command: Command) -> Result<ClusterReport, u8> {
     let nearby = || socket::find(".").ok().filter(|_| !fs::exists(STORE).unwrap_or_default());
-    let given =
-        if args.site.is_profile_variable() { args.config.clone() } else { args.selected().map_err(|e| e.report())? };
+    let given = args.selected().map_err(|e| e.report())?;
     if given.as_deref().is_some_and(is_remote) {
         return Err(socket::Error::refused("run this command on a node, and name its directory with --site").report());
     }

@@ -34,9 +34,11 @@ const NODES_PAGE: &str = "docs/operations/drives.md";
 /// The subcommands of `isthmus storage pool`.
 #[derive(clap::Subcommand, Debug)]
 pub enum PoolVerb {
-    /// The commands that work on the configuration file and the drives. They share a variant, because this type is released.
-    #[command(flatten)]
-    Add(FileVerb),
+    /// Add a pool of drives to the store's machines, or a pool of further nodes.
+    Add(add::Args),
+    /// Give up a pool whose drives are permanently lost, and serve the other pools again.
+    #[command(display_order = 100)]
+    Abandon(abandon::Args),
     /// List the pools, with their space and the progress of drains.
     List {
         #[command(flatten)]
@@ -56,16 +58,6 @@ pub enum PoolVerb {
     Cancel(PoolArgs),
     /// Remove a drained pool from the store and from its configuration file.
     Remove(PoolArgs),
-}
-
-/// The subcommands of `isthmus storage pool` that need the store's configuration file.
-#[derive(clap::Subcommand, Debug)]
-pub enum FileVerb {
-    /// Add a pool of drives to the store's machines, or a pool of further nodes.
-    Add(add::Args),
-    /// Give up a pool whose drives are permanently lost, and serve the other pools again.
-    #[command(display_order = 100)]
-    Abandon(abandon::Args),
 }
 
 /// The options of all commands for pools.
@@ -121,8 +113,8 @@ impl StoreArgs {
 pub async fn run(verb: &PoolVerb) -> u8 {
     let code = |outcome: Result<u8, Error>| outcome.unwrap_or_else(|error| error.report());
     match verb {
-        PoolVerb::Add(FileVerb::Add(args)) => code(add::run(args).await),
-        PoolVerb::Add(FileVerb::Abandon(args)) => code(abandon::run(args).await),
+        PoolVerb::Add(args) => code(add::run(args).await),
+        PoolVerb::Abandon(args) => code(abandon::run(args).await),
         PoolVerb::List { store, watch } => watch.run(async || code(show(store).await)).await,
         PoolVerb::Drain { pool, wait } => code(drain(pool, *wait).await),
         PoolVerb::Cancel(pool) => code(cancel(pool).await),

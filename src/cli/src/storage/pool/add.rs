@@ -90,7 +90,7 @@ async fn read_stopped(file: &ConfigFile, unanswered: &anyhow::Error) -> Result<B
     read_pool_map(&file.settings, Arc::new(SystemClock)).await.map_err(|error| match error {
         StartError::Drives(OpenError::Busy { .. }) => Error::Unknown(anyhow!(
             "the store is running, but did not list its pools: {unanswered:#}; if its replicator runs elsewhere, add \
-             --endpoint or --socket"
+             --site with its URL or admin socket"
         )),
         error => Error::Unknown(error.into()),
     })

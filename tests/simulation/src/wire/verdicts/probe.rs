@@ -43,7 +43,7 @@ async fn repeat(oracle: &Oracle, seed: u64, probe: impl AsyncFn(&Oracle, &Replic
 }
 
 /// A lag of L claims the changes acknowledged more than L before the command started, and `CURRENT` those acknowledged
-/// more than the objective before. An empty backlog, on which `backlog`, `failover-plan` and `explain --peer` rely, claims
+/// more than the objective before. An empty backlog, on which `rule backlog`, `failover plan` and `peer explain` rely, claims
 /// all changes acknowledged before the command started.
 async fn probe_lag(oracle: &Oracle, replicator: &Replicator, _: &mut Rng) {
     let (rule, asked_at) = (oracle.rule(), replicator.now_millis());

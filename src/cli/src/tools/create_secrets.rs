@@ -1,11 +1,11 @@
-//! `create-secrets`: creates a site's missing Secrets in a cluster. The Helm chart runs it in a hook Job.
+//! `isthmus tools create-secrets`: creates a site's missing Secrets in a cluster. The Helm chart runs it in a hook Job.
 use isthmus_admin::setup::is_site;
 use isthmus_config::install::secrets::{Wanted, api};
 use isthmus_config::setup::documents::trust_domain;
 use isthmus_support::exit;
 use std::path::PathBuf;
 
-/// Arguments of `create-secrets`.
+/// Arguments of `isthmus tools create-secrets`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Create the Secrets for this site.
