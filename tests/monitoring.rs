@@ -70,7 +70,7 @@ fn promtool_takes_the_alerts_and_their_unit_tests() {
 }
 
 #[test]
-fn every_alert_is_tested_both_ways_and_has_a_page_on_what_to_do() {
+fn every_alert_is_tested_both_ways_and_has_a_section_on_what_to_do() {
     let tests = TESTS.map(|file| read(&format!("tests/monitoring/{file}"))).concat();
     let alerts = alerts();
     assert!(alerts.len() >= 20, "{}", alerts.len());
@@ -84,20 +84,15 @@ fn every_alert_is_tested_both_ways_and_has_a_page_on_what_to_do() {
         let runbook = alert["annotations"]["runbook"].as_str().expect("the alert names its runbook");
         runbooks.insert(runbook);
 
-        // The runbook's path is released, so it stays as a page that links to the section of the same name.
-        let heading = runbook.trim_start_matches("docs/runbooks/").trim_end_matches(".md");
-        let link = format!("](../operations/alerts.md#{})", heading.to_lowercase());
-        assert!(read(runbook).contains(&link), "{runbook} does not lead to its section");
-
-        let (_, rest) = page.split_once(&format!("\n### {heading}\n")).expect("the runbook has a section");
+        let anchor = runbook.strip_prefix("docs/operations/alerts.md#").expect("the runbook is on the page of alerts");
+        let mut sections = page.split("\n### ").skip(1).filter_map(|section| section.split_once('\n'));
+        let (heading, rest) = sections.find(|(heading, _)| heading.to_lowercase() == anchor).expect(runbook);
         let section = rest.split("\n#").next().unwrap_or_default();
         let is_named = heading == name || section.contains(&format!("`{name}`"));
         assert!(is_named, "the section {heading} does not name {name}");
         assert!(section.contains("\n**Fix:** "), "the section {heading} does not say what to do");
     }
     assert_eq!(page.matches("\n### ").count(), runbooks.len(), "a section of no alert");
-    let pages = fs::read_dir(root().join("docs/runbooks")).expect("there are pages").count();
-    assert_eq!(pages, runbooks.len(), "a page of no alert");
 }
 
 /// The names under which metrics are registered; a counter's is without its ending.

@@ -186,7 +186,10 @@ fn every_panel_is_a_question_with_a_unit_thresholds_and_what_to_do() {
             assert!(description.starts_with("What to do: ") && description.len() > 40, "{place}");
             let url = text(&panel["links"][0]["url"]);
             let page = url.strip_prefix("${docs}/").unwrap_or_else(|| panic!("{place}: {url}"));
-            assert!(root().join("docs").join(page).is_file(), "{place}: there is no docs/{page}");
+            let (file, anchor) = page.split_once('#').unzip();
+            let text = std::fs::read_to_string(root().join("docs").join(file.unwrap_or(page))).expect(page);
+            let has_section = anchor.is_none_or(|anchor| text.to_lowercase().contains(&format!("\n### {anchor}\n")));
+            assert!(has_section, "{place}: there is no docs/{page}");
             assert_eq!(panel["datasource"]["uid"], "${datasource}", "{place}");
             let at = ["x", "y", "w", "h"].map(|side| panel["gridPos"][side].as_u64().expect("a place"));
             let [x, y, w, h] = at;

@@ -54,7 +54,7 @@ pub struct Panel {
     pub unit: Unit,
     /// Advice on how to read the panel and what to do.
     pub todo: &'static str,
-    /// The documentation page for this panel, relative to `docs/`.
+    /// The documentation page for this panel, relative to `docs/`. For an alert, it is a section of `alerts.md`.
     pub page: String,
     pub queries: Vec<Query>,
     /// The thresholds: the base colour, then each value at which the colour changes, ascending.
@@ -132,7 +132,8 @@ pub struct Query {
 
 impl Panel {
     fn new(chart: Chart, title: &'static str, unit: Unit, page: &str) -> Self {
-        let page = if page.ends_with(".md") { page.into() } else { format!("runbooks/{page}.md") };
+        let page =
+            if page.ends_with(".md") { page.into() } else { format!("operations/alerts.md#{}", page.to_lowercase()) };
         Panel {
             title,
             chart,

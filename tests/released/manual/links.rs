@@ -80,8 +80,7 @@ fn every_relative_link_and_anchor_resolves() {
 #[test]
 fn the_table_of_contents_lists_every_page() {
     let mut missing = Vec::new();
-    // The runbooks only lead to the page on alerts, as tests/monitoring.rs checks.
-    for page in pages().into_iter().filter(|page| page != CONTENTS && !page.starts_with("docs/runbooks/")) {
+    for page in pages().into_iter().filter(|page| page != CONTENTS) {
         let is_for_contributors = page.starts_with("docs/design/") || page.starts_with("docs/decisions/");
         let index = if is_for_contributors { "CONTRIBUTING.md" } else { CONTENTS };
         if !links(index).iter().any(|(path, _)| *path == page) {

@@ -10,22 +10,22 @@ spec:
           expr: >-
             (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[1h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[1h])), 1e-9)) > 14.4 * 0.001 and (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[5m])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[5m])), 1e-9)) > 14.4 * 0.001 and sum(increase(isthmus_link_slo_versions_total[1h])) >= 100
           labels: {severity: critical}
-          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 14.4 times the sustainable rate", runbook: docs/runbooks/IsthmusBudgetBurns.md}
+          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 14.4 times the sustainable rate", runbook: docs/operations/alerts.md#isthmusbudgetburns}
         - alert: IsthmusBudgetBurns
           expr: >-
             (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[6h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[6h])), 1e-9)) > 6 * 0.001 and (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[30m])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[30m])), 1e-9)) > 6 * 0.001 and sum(increase(isthmus_link_slo_versions_total[6h])) >= 100
           labels: {severity: critical}
-          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 6 times the sustainable rate", runbook: docs/runbooks/IsthmusBudgetBurns.md}
+          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 6 times the sustainable rate", runbook: docs/operations/alerts.md#isthmusbudgetburns}
         - alert: IsthmusBudgetBurnsSlowly
           expr: >-
             (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[24h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[24h])), 1e-9)) > 3 * 0.001 and (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[2h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[2h])), 1e-9)) > 3 * 0.001 and sum(increase(isthmus_link_slo_versions_total[24h])) >= 100
           labels: {severity: warning}
-          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 3 times the sustainable rate", runbook: docs/runbooks/IsthmusBudgetBurns.md}
+          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 3 times the sustainable rate", runbook: docs/operations/alerts.md#isthmusbudgetburns}
         - alert: IsthmusBudgetWillNotLast
           expr: >-
             (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[3d])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[3d])), 1e-9)) > 1 * 0.001 and (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[6h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[6h])), 1e-9)) > 1 * 0.001 and sum(increase(isthmus_link_slo_versions_total[3d])) >= 100
           labels: {severity: warning}
-          annotations: {summary: "Replication is slow: at this rate the 30-day error budget will run out", runbook: docs/runbooks/IsthmusBudgetBurns.md}
+          annotations: {summary: "Replication is slow: at this rate the 30-day error budget will run out", runbook: docs/operations/alerts.md#isthmusbudgetburns}
     - name: isthmus-causes
       rules:
         - alert: IsthmusLagAboveObjective
@@ -33,31 +33,31 @@ spec:
             max by (site, rule, bucket, peer) (time() - isthmus_link_oldest_pending_timestamp_seconds) > on (site, rule, bucket, peer) max by (site, rule, bucket, peer) (isthmus_link_rpo_seconds)
           for: 5m
           labels: {severity: critical}
-          annotations: {summary: "Replication lag of rule {{ $labels.rule }} to {{ $labels.peer }} exceeds its recovery point objective", runbook: docs/runbooks/IsthmusLagHigh.md}
+          annotations: {summary: "Replication lag of rule {{ $labels.rule }} to {{ $labels.peer }} exceeds its recovery point objective", runbook: docs/operations/alerts.md#isthmuslaghigh}
         - alert: IsthmusLagHigh
           expr: >-
             time() - isthmus_link_oldest_pending_timestamp_seconds > 900 unless on (site, rule, bucket, peer) isthmus_link_rpo_seconds
           for: 5m
           labels: {severity: warning}
-          annotations: {summary: "Replication lag of rule {{ $labels.rule }} to {{ $labels.peer }} exceeds 15 minutes", runbook: docs/runbooks/IsthmusLagHigh.md}
+          annotations: {summary: "Replication lag of rule {{ $labels.rule }} to {{ $labels.peer }} exceeds 15 minutes", runbook: docs/operations/alerts.md#isthmuslaghigh}
         - alert: IsthmusLinkStuck
           expr: >-
             time() - isthmus_link_oldest_pending_timestamp_seconds > 900 and on (site, bucket, peer) sum by (site, bucket, peer) (rate(isthmus_link_versions_total[5m])) == 0 and on (site, peer) isthmus_peer_up == 1
           for: 5m
           labels: {severity: critical}
-          annotations: {summary: "Rule {{ $labels.rule }} is not replicating to {{ $labels.peer }}, although the peer is reachable", runbook: docs/runbooks/IsthmusLinkStuck.md}
+          annotations: {summary: "Rule {{ $labels.rule }} is not replicating to {{ $labels.peer }}, although the peer is reachable", runbook: docs/operations/alerts.md#isthmuslinkstuck}
         - alert: IsthmusBacklogGrows
           expr: >-
             deriv(isthmus_link_backlog_versions[30m]) > 0 and isthmus_link_backlog_versions > 1000
           for: 30m
           labels: {severity: warning}
-          annotations: {summary: "The backlog of rule {{ $labels.rule }} to {{ $labels.peer }} has been growing for 30 minutes", runbook: docs/runbooks/IsthmusBacklogGrows.md}
+          annotations: {summary: "The backlog of rule {{ $labels.rule }} to {{ $labels.peer }} has been growing for 30 minutes", runbook: docs/operations/alerts.md#isthmusbackloggrows}
         - alert: IsthmusPeerDown
           expr: >-
             isthmus_peer_up == 0
           for: 2m
           labels: {severity: critical}
-          annotations: {summary: "Peer {{ $labels.peer }} cannot be reached", runbook: docs/runbooks/IsthmusPeerDown.md}
+          annotations: {summary: "Peer {{ $labels.peer }} cannot be reached", runbook: docs/operations/alerts.md#isthmuspeerdown}
         - alert: IsthmusCertificateExpires
           expr: >-
             isthmus_certificate_expiry_timestamp_seconds - time()
@@ -66,7 +66,7 @@ spec:
             < (isthmus_store_certificate_expiry_timestamp_seconds - isthmus_store_certificate_issued_timestamp_seconds) / 4
           for: 5m
           labels: {severity: warning}
-          annotations: {summary: "The certificate of the {{ with $labels.listener }}{{ . }}{{ else }}peer{{ end }} listener of {{ $labels.site }} was not renewed", runbook: docs/runbooks/IsthmusCertificateExpires.md}
+          annotations: {summary: "The certificate of the {{ with $labels.listener }}{{ . }}{{ else }}peer{{ end }} listener of {{ $labels.site }} was not renewed", runbook: docs/operations/alerts.md#isthmuscertificateexpires}
         - alert: IsthmusCertificateExpiresSoon
           expr: >-
             isthmus_certificate_expiry_timestamp_seconds - time()
@@ -75,135 +75,135 @@ spec:
             < (isthmus_store_certificate_expiry_timestamp_seconds - isthmus_store_certificate_issued_timestamp_seconds) / 10
           for: 5m
           labels: {severity: critical}
-          annotations: {summary: "The certificate of the {{ with $labels.listener }}{{ . }}{{ else }}peer{{ end }} listener of {{ $labels.site }} expires soon", runbook: docs/runbooks/IsthmusCertificateExpires.md}
+          annotations: {summary: "The certificate of the {{ with $labels.listener }}{{ . }}{{ else }}peer{{ end }} listener of {{ $labels.site }} expires soon", runbook: docs/operations/alerts.md#isthmuscertificateexpires}
         - alert: IsthmusAuthorityExpires
           expr: >-
             isthmus_certificate_authority_expiry_timestamp_seconds - time()
             < (isthmus_certificate_authority_expiry_timestamp_seconds - isthmus_certificate_authority_issued_timestamp_seconds) / 10
           for: 5m
           labels: {severity: critical}
-          annotations: {summary: "A CA that site {{ $labels.site }} trusts expires soon and has no replacement", runbook: docs/runbooks/IsthmusAuthorityExpires.md}
+          annotations: {summary: "A CA that site {{ $labels.site }} trusts expires soon and has no replacement", runbook: docs/operations/alerts.md#isthmusauthorityexpires}
         - alert: IsthmusPassOverdue
           expr: >-
             isthmus_pass_due_timestamp_seconds < time()
           for: 1h
           labels: {severity: warning}
-          annotations: {summary: "The {{ $labels.pass }} pass of site {{ $labels.site }} cannot keep up", runbook: docs/runbooks/IsthmusPassOverdue.md}
+          annotations: {summary: "The {{ $labels.pass }} pass of site {{ $labels.site }} cannot keep up", runbook: docs/operations/alerts.md#isthmuspassoverdue}
         - alert: IsthmusParked
           expr: >-
             isthmus_link_parked_versions > 0
           labels: {severity: warning}
-          annotations: {summary: "Versions of rule {{ $labels.rule }} to {{ $labels.peer }} are parked and need a manual retry; reason: {{ $labels.reason }}", runbook: docs/runbooks/IsthmusParked.md}
+          annotations: {summary: "Versions of rule {{ $labels.rule }} to {{ $labels.peer }} are parked and need a manual retry; reason: {{ $labels.reason }}", runbook: docs/operations/alerts.md#isthmusparked}
         - alert: IsthmusBrakeEngaged
           expr: >-
             isthmus_link_braked_versions > 0
           labels: {severity: critical}
-          annotations: {summary: "The mass-delete brake is holding deletes of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/runbooks/IsthmusBrakeEngaged.md}
+          annotations: {summary: "The mass-delete brake is holding deletes of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/operations/alerts.md#isthmusbrakeengaged}
         - alert: IsthmusMassDelete
           expr: >-
             isthmus_mass_delete_buckets > 0
           labels: {severity: critical}
-          annotations: {summary: "Much of a bucket was deleted, which can be undone within its recovery window", runbook: docs/runbooks/IsthmusMassDelete.md}
+          annotations: {summary: "Much of a bucket was deleted, which can be undone within its recovery window", runbook: docs/operations/alerts.md#isthmusmassdelete}
         - alert: IsthmusNotConsistent
           expr: >-
             max by (site, rule, bucket, peer) (isthmus_link_consistency{state=~"Settling|Resync|OlderStore|Skipped"}) > 0
           for: 15m
           labels: {severity: warning}
-          annotations: {summary: "Applications may be unable to open the replica of {{ $labels.bucket }} at {{ $labels.peer }}", runbook: docs/runbooks/IsthmusNotConsistent.md}
+          annotations: {summary: "Applications may be unable to open the replica of {{ $labels.bucket }} at {{ $labels.peer }}", runbook: docs/operations/alerts.md#isthmusnotconsistent}
         - alert: IsthmusOrderWaiting
           expr: >-
             max by (site, rule, bucket, peer) (isthmus_link_consistency{state="Waiting"}) > 0
           for: 15m
           labels: {severity: warning}
-          annotations: {summary: "One version holds back the later changes of {{ $labels.bucket }} to {{ $labels.peer }}", runbook: docs/runbooks/IsthmusNotConsistent.md}
+          annotations: {summary: "One version holds back the later changes of {{ $labels.bucket }} to {{ $labels.peer }}", runbook: docs/operations/alerts.md#isthmusnotconsistent}
         - alert: IsthmusRecoverableFull
           expr: >-
             max by (site, bucket) (isthmus_bucket_recoverable_used_ratio) > 0.9
           for: 15m
           labels: {severity: warning}
-          annotations: {summary: "Bucket {{ $labels.bucket }} at site {{ $labels.site }} has used over 90% of its limit for recoverable data", runbook: docs/runbooks/IsthmusRecoverableFull.md}
+          annotations: {summary: "Bucket {{ $labels.bucket }} at site {{ $labels.site }} has used over 90% of its limit for recoverable data", runbook: docs/operations/alerts.md#isthmusrecoverablefull}
         - alert: IsthmusClockAhead
           expr: >-
             isthmus_link_clock_ahead_versions > 0
           for: 5m
           labels: {severity: warning}
-          annotations: {summary: "Versions of rule {{ $labels.rule }} are waiting because their timestamps are ahead of the clock at {{ $labels.peer }}", runbook: docs/runbooks/IsthmusClockAhead.md}
+          annotations: {summary: "Versions of rule {{ $labels.rule }} are waiting because their timestamps are ahead of the clock at {{ $labels.peer }}", runbook: docs/operations/alerts.md#isthmusclockahead}
         - alert: IsthmusClockOff
           expr: >-
             abs(isthmus_peer_clock_offset_seconds) > 0.5
           for: 5m
           labels: {severity: warning}
-          annotations: {summary: "The clocks of {{ $labels.site }} and {{ $labels.peer }} are {{ $value | humanizeDuration }} apart", runbook: docs/runbooks/IsthmusClockOff.md}
+          annotations: {summary: "The clocks of {{ $labels.site }} and {{ $labels.peer }} are {{ $value | humanizeDuration }} apart", runbook: docs/operations/alerts.md#isthmusclockoff}
         - alert: IsthmusClockFarOff
           expr: >-
             abs(isthmus_peer_clock_offset_seconds) > 5
           for: 2m
           labels: {severity: critical}
-          annotations: {summary: "The clocks of {{ $labels.site }} and {{ $labels.peer }} are {{ $value | humanizeDuration }} apart", runbook: docs/runbooks/IsthmusClockOff.md}
+          annotations: {summary: "The clocks of {{ $labels.site }} and {{ $labels.peer }} are {{ $value | humanizeDuration }} apart", runbook: docs/operations/alerts.md#isthmusclockoff}
         - alert: IsthmusPeerAwayLong
           expr: >-
             max by (site, peer) (time() - isthmus_link_oldest_pending_timestamp_seconds) > 20 * 86400
           for: 5m
           labels: {severity: critical}
-          annotations: {summary: "Replication from {{ $labels.site }} to {{ $labels.peer }} is more than 20 days behind", runbook: docs/runbooks/IsthmusPeerAwayLong.md}
+          annotations: {summary: "Replication from {{ $labels.site }} to {{ $labels.peer }} is more than 20 days behind", runbook: docs/operations/alerts.md#isthmuspeerawaylong}
         - alert: IsthmusDifferences
           expr: >-
             increase(isthmus_link_differences_total[1h]) > 0
           labels: {severity: critical}
-          annotations: {summary: "Verification of rule {{ $labels.rule }} found missing or different versions at {{ $labels.peer }}", runbook: docs/runbooks/IsthmusDifferences.md}
+          annotations: {summary: "Verification of rule {{ $labels.rule }} found missing or different versions at {{ $labels.peer }}", runbook: docs/operations/alerts.md#isthmusdifferences}
         - alert: IsthmusPurgeVoided
           expr: >-
             increase(isthmus_store_purges_voided_total[1h]) > 0
           labels: {severity: warning}
-          annotations: {summary: "A permanent delete was overridden by a retention period or legal hold set concurrently at another site", runbook: docs/runbooks/IsthmusPurgeVoided.md}
+          annotations: {summary: "A permanent delete was overridden by a retention period or legal hold set concurrently at another site", runbook: docs/operations/alerts.md#isthmuspurgevoided}
         - alert: IsthmusConditionalWriteConflict
           expr: >-
             sum by (site, bucket) (increase(isthmus_conflicts_total{kind="conditional_write"}[1h])) > 0
           labels: {severity: critical}
-          annotations: {summary: "Conditional writes to one key of bucket {{ $labels.bucket }} succeeded at two sites, so a commit or lock may be lost; set conditionalWrites", runbook: docs/runbooks/IsthmusConditionalWriteConflict.md}
+          annotations: {summary: "Conditional writes to one key of bucket {{ $labels.bucket }} succeeded at two sites, so a commit or lock may be lost; set conditionalWrites", runbook: docs/operations/alerts.md#isthmusconditionalwriteconflict}
         - alert: IsthmusNoDecidingSite
           expr: >-
             max by (site, rule, bucket) (isthmus_rule_conditional_writes_available) == 0
           for: 2m
           labels: {severity: critical}
-          annotations: {summary: "Conditional writes of rule {{ $labels.rule }} get 503 at site {{ $labels.site }}", runbook: docs/runbooks/IsthmusNoDecidingSite.md}
+          annotations: {summary: "Conditional writes of rule {{ $labels.rule }} get 503 at site {{ $labels.site }}", runbook: docs/operations/alerts.md#isthmusnodecidingsite}
         - alert: IsthmusSitesDiffer
           expr: >-
             max by (site, reason) (isthmus_site_degraded{reason=~"MemberNotReady|MembersDiffer|BucketConflict|BucketsPending|AccountsLate"}) > 0
           for: 5m
           labels: {severity: critical}
-          annotations: {summary: "Buckets, settings or accounts of site {{ $labels.site }} differ from a peer's: {{ $labels.reason }}", runbook: docs/runbooks/IsthmusSitesDiffer.md}
+          annotations: {summary: "Buckets, settings or accounts of site {{ $labels.site }} differ from a peer's: {{ $labels.reason }}", runbook: docs/operations/alerts.md#isthmussitesdiffer}
         - alert: IsthmusNotSynchronous
           expr: >-
             max by (site, rule, bucket) (isthmus_rule_synchronous_available) == 0
           for: 2m
           labels: {severity: critical}
-          annotations: {summary: "Rule {{ $labels.rule }} cannot replicate synchronously, so its writes fail or continue asynchronously", runbook: docs/runbooks/IsthmusNotSynchronous.md}
+          annotations: {summary: "Rule {{ $labels.rule }} cannot replicate synchronously, so its writes fail or continue asynchronously", runbook: docs/operations/alerts.md#isthmusnotsynchronous}
         - alert: IsthmusSynchronousDegraded
           expr: >-
             max by (site, rule, bucket) (isthmus_rule_synchronous_degraded) == 1
           labels: {severity: warning}
-          annotations: {summary: "Synchronous rule {{ $labels.rule }} has acknowledged writes that its peers do not have", runbook: docs/runbooks/IsthmusSynchronousDegraded.md}
+          annotations: {summary: "Synchronous rule {{ $labels.rule }} has acknowledged writes that its peers do not have", runbook: docs/operations/alerts.md#isthmussynchronousdegraded}
         - alert: IsthmusLinkWithoutOwner
           expr: >-
             sum by (site, rule, bucket, peer) (isthmus_link_owned) == 0
             or label_replace(sum by (site, peer) (isthmus_peer_links_owned) < max by (site, peer) (isthmus_peer_links), "rule", "*", "", "")
           for: 1m
           labels: {severity: critical}
-          annotations: {summary: "No replicator owns the link of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/runbooks/IsthmusLinkWithoutOwner.md}
+          annotations: {summary: "No replicator owns the link of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/operations/alerts.md#isthmuslinkwithoutowner}
         - alert: IsthmusLinkOwnedTwice
           expr: >-
             sum by (site, rule, bucket, peer) (isthmus_link_owned) > 1
             or label_replace(sum by (site, peer) (isthmus_peer_links_owned) > max by (site, peer) (isthmus_peer_links), "rule", "*", "", "")
           for: 1m
           labels: {severity: critical}
-          annotations: {summary: "More than one replicator claims the link of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/runbooks/IsthmusLinkOwnedTwice.md}
+          annotations: {summary: "More than one replicator claims the link of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/operations/alerts.md#isthmuslinkownedtwice}
         - alert: IsthmusRulesRejected
           expr: >-
             isthmus_rules{state="rejected"} > 0
           for: 5m
           labels: {severity: warning}
-          annotations: {summary: "{{ $value }} resources failed validation and were not applied", runbook: docs/runbooks/IsthmusRulesRejected.md}
+          annotations: {summary: "{{ $value }} resources failed validation and were not applied", runbook: docs/operations/alerts.md#isthmusrulesrejected}
         - alert: IsthmusQuorumFailures
           # Failures that end with the election of a new primary need no action.
           expr: >-
@@ -212,73 +212,73 @@ spec:
             and on (site) changes(isthmus_store_term[6m]) > 0)
           for: 2m
           labels: {severity: critical}
-          annotations: {summary: "Requests are failing because too few drives are available to {{ $labels.kind }}", runbook: docs/runbooks/IsthmusQuorumFailures.md}
+          annotations: {summary: "Requests are failing because too few drives are available to {{ $labels.kind }}", runbook: docs/operations/alerts.md#isthmusquorumfailures}
         - alert: IsthmusFeedIncomplete
           expr: >-
             max by (site, bucket) (isthmus_link_feed_state{state="incomplete"}) == 1
           for: 2m
           labels: {severity: critical}
-          annotations: {summary: "The change feed of bucket {{ $labels.bucket }} at site {{ $labels.site }} is unavailable", runbook: docs/runbooks/IsthmusFeedIncomplete.md}
+          annotations: {summary: "The change feed of bucket {{ $labels.bucket }} at site {{ $labels.site }} is unavailable", runbook: docs/operations/alerts.md#isthmusfeedincomplete}
         - alert: IsthmusFeedExpired
           expr: >-
             max by (site, bucket, peer) (isthmus_link_feed_state{state="expired"}) == 1
           labels: {severity: warning}
-          annotations: {summary: "The change feed cursor of bucket {{ $labels.bucket }} expired, so every key is being compared with {{ $labels.peer }}", runbook: docs/runbooks/IsthmusFeedExpired.md}
+          annotations: {summary: "The change feed cursor of bucket {{ $labels.bucket }} expired, so every key is being compared with {{ $labels.peer }}", runbook: docs/operations/alerts.md#isthmusfeedexpired}
         - alert: IsthmusScanFailing
           expr: >-
             max by (site, peer, bucket) (isthmus_external_scan_failing) == 1
           for: 5m
           labels: {severity: critical}
-          annotations: {summary: "Site {{ $labels.site }} cannot scan the external bucket {{ $labels.bucket }}, so its lag is unknown", runbook: docs/runbooks/IsthmusScanFailing.md}
+          annotations: {summary: "Site {{ $labels.site }} cannot scan the external bucket {{ $labels.bucket }}, so its lag is unknown", runbook: docs/operations/alerts.md#isthmusscanfailing}
         - alert: IsthmusEventsFailing
           expr: >-
             min by (site, peer, bucket) (isthmus_external_events_up) == 0
           for: 5m
           labels: {severity: warning}
-          annotations: {summary: "Site {{ $labels.site }} receives no events of the external bucket {{ $labels.bucket }}, so changes wait for a scan", runbook: docs/runbooks/IsthmusEventsFailing.md}
+          annotations: {summary: "Site {{ $labels.site }} receives no events of the external bucket {{ $labels.bucket }}, so changes wait for a scan", runbook: docs/operations/alerts.md#isthmuseventsfailing}
         - alert: IsthmusDriveOffline
           expr: >-
             isthmus_store_drive_state{state="offline"} == 1
           for: 2m
           labels: {severity: critical}
-          annotations: {summary: "Drive {{ $labels.drive }} is offline", runbook: docs/runbooks/IsthmusDriveOffline.md}
+          annotations: {summary: "Drive {{ $labels.drive }} is offline", runbook: docs/operations/alerts.md#isthmusdriveoffline}
         - alert: IsthmusRedundancyReduced
           expr: >-
             min by (site) (isthmus_store_tolerated_drive_failures) < max by (site) (isthmus_store_parity_drives)
             unless max by (site) (isthmus_store_lost_versions) > 0
           for: 30m
           labels: {severity: warning}
-          annotations: {summary: "Redundancy at site {{ $labels.site }} is reduced; drives that may still fail: {{ $value }}", runbook: docs/runbooks/IsthmusRedundancyReduced.md}
+          annotations: {summary: "Redundancy at site {{ $labels.site }} is reduced; drives that may still fail: {{ $value }}", runbook: docs/operations/alerts.md#isthmusredundancyreduced}
         - alert: IsthmusNoRedundancy
           expr: >-
             min by (site) (isthmus_store_tolerated_drive_failures) == 0 and max by (site) (isthmus_store_parity_drives) > 0
             unless max by (site) (isthmus_store_lost_versions) > 0
           for: 1m
           labels: {severity: critical}
-          annotations: {summary: "One more drive failure at site {{ $labels.site }} can lose data", runbook: docs/runbooks/IsthmusNoRedundancy.md}
+          annotations: {summary: "One more drive failure at site {{ $labels.site }} can lose data", runbook: docs/operations/alerts.md#isthmusnoredundancy}
         - alert: IsthmusRedundancyUnknown
           expr: >-
             max by (site) (isthmus_store_parity_drives or isthmus_store_has_primary or isthmus_site_degraded{reason=~"RedundancyUnknown|StoreUnreachable"})
             unless max by (site) (isthmus_store_tolerated_drive_failures or isthmus_external_scan_failing{peer=""})
           for: 15m
           labels: {severity: warning}
-          annotations: {summary: "It is unknown how many drives may fail at site {{ $labels.site }}", runbook: docs/runbooks/IsthmusRedundancyUnknown.md}
+          annotations: {summary: "It is unknown how many drives may fail at site {{ $labels.site }}", runbook: docs/operations/alerts.md#isthmusredundancyunknown}
         - alert: IsthmusVersionsLost
           expr: >-
             max by (site) (isthmus_store_lost_versions) > 0
           labels: {severity: critical}
-          annotations: {summary: "The drives of site {{ $labels.site }} cannot reconstruct {{ $value }} versions", runbook: docs/runbooks/IsthmusVersionsLost.md}
+          annotations: {summary: "The drives of site {{ $labels.site }} cannot reconstruct {{ $value }} versions", runbook: docs/operations/alerts.md#isthmusversionslost}
         - alert: IsthmusDriveSlow
           expr: >-
             max by (site, drive) (isthmus_store_drive_slow) == 1
           for: 10m
           labels: {severity: warning}
-          annotations: {summary: "Drive {{ $labels.drive }} at site {{ $labels.site }} is slow", runbook: docs/runbooks/IsthmusDriveSlow.md}
+          annotations: {summary: "Drive {{ $labels.drive }} at site {{ $labels.site }} is slow", runbook: docs/operations/alerts.md#isthmusdriveslow}
         - alert: IsthmusDataDamaged
           expr: >-
             increase(isthmus_store_scrub_repairs_total{result="failed"}[1h]) > 0
           labels: {severity: critical}
-          annotations: {summary: "Corrupt data at site {{ $labels.site }} cannot be repaired: too few intact shards remain", runbook: docs/runbooks/IsthmusDataDamaged.md}
+          annotations: {summary: "Corrupt data at site {{ $labels.site }} cannot be repaired: too few intact shards remain", runbook: docs/operations/alerts.md#isthmusdatadamaged}
         - alert: IsthmusDriveFull
           # The subquery joins a drive's history across changes of the primary. One pool may fill while others have room.
           expr: >-
@@ -286,48 +286,48 @@ spec:
             unless on (site) (count by (site) (min by (site, pool) (isthmus_store_pool_free_bytes)) > 1
             and predict_linear((sum by (site) (min by (site, pool) (isthmus_store_pool_free_bytes)))[6h:1m], 4 * 3600) > 0)
           labels: {severity: warning}
-          annotations: {summary: "Drive {{ $labels.drive }} is predicted to be full within 4 hours", runbook: docs/runbooks/IsthmusDriveFull.md}
+          annotations: {summary: "Drive {{ $labels.drive }} is predicted to be full within 4 hours", runbook: docs/operations/alerts.md#isthmusdrivefull}
         - alert: IsthmusStoreFillingUp
           expr: >-
             min by (site) (isthmus_store_until_full_seconds) < 14 * 86400
           for: 1h
           labels: {severity: warning}
-          annotations: {summary: "The store of site {{ $labels.site }} will be full in {{ $value | humanizeDuration }} at the current rate", runbook: docs/runbooks/IsthmusStoreFillingUp.md}
+          annotations: {summary: "The store of site {{ $labels.site }} will be full in {{ $value | humanizeDuration }} at the current rate", runbook: docs/operations/alerts.md#isthmusstorefillingup}
         - alert: IsthmusDrainStalled
           expr: >-
             max by (site, pool) (isthmus_store_drain_left_versions) >= max by (site, pool) (isthmus_store_drain_left_versions offset 1h)
           for: 5m
           labels: {severity: warning}
-          annotations: {summary: "The drain of pool {{ $labels.pool }} at site {{ $labels.site }} has made no progress for an hour", runbook: docs/runbooks/IsthmusDrainStalled.md}
+          annotations: {summary: "The drain of pool {{ $labels.pool }} at site {{ $labels.site }} has made no progress for an hour", runbook: docs/operations/alerts.md#isthmusdrainstalled}
         - alert: IsthmusPoolMissing
           expr: >-
             max by (site) (isthmus_store_pool_missing) == 1
           for: 2m
           labels: {severity: critical}
-          annotations: {summary: "The store of site {{ $labels.site }} refuses all requests because a pool is missing", runbook: docs/runbooks/IsthmusPoolMissing.md}
+          annotations: {summary: "The store of site {{ $labels.site }} refuses all requests because a pool is missing", runbook: docs/operations/alerts.md#isthmuspoolmissing}
         - alert: IsthmusJournalFull
           expr: >-
             predict_linear(isthmus_journal_free_bytes[6h], 4 * 3600) < 0
           labels: {severity: warning}
-          annotations: {summary: "The journal volume of site {{ $labels.site }} is predicted to be full within 4 hours", runbook: docs/runbooks/IsthmusJournalFull.md}
+          annotations: {summary: "The journal volume of site {{ $labels.site }} is predicted to be full within 4 hours", runbook: docs/operations/alerts.md#isthmusjournalfull}
         - alert: IsthmusApiServerUnwatched
           expr: >-
             isthmus_kube_up == 0
           for: 10m
           labels: {severity: info}
-          annotations: {summary: "Cannot watch the Kubernetes API server; replication continues, but resource changes are not applied", runbook: docs/runbooks/IsthmusApiServerUnwatched.md}
+          annotations: {summary: "Cannot watch the Kubernetes API server; replication continues, but resource changes are not applied", runbook: docs/operations/alerts.md#isthmusapiserverunwatched}
         - alert: IsthmusNoLeader
           expr: >-
             max by (site) (isthmus_leader) == 0 and on (site) max by (site) (isthmus_kube_up) == 1
           for: 2m
           labels: {severity: warning}
-          annotations: {summary: "Site {{ $labels.site }} has no leader: resource status is not updated, and jobs and drills do not start", runbook: docs/runbooks/IsthmusNoLeader.md}
+          annotations: {summary: "Site {{ $labels.site }} has no leader: resource status is not updated, and jobs and drills do not start", runbook: docs/operations/alerts.md#isthmusnoleader}
         - alert: IsthmusTwoLeaders
           expr: >-
             sum by (site) (isthmus_leader) > 1
           for: 2m
           labels: {severity: critical}
-          annotations: {summary: "{{ $value }} replicators of site {{ $labels.site }} claim to be the leader", runbook: docs/runbooks/IsthmusTwoLeaders.md}
+          annotations: {summary: "{{ $value }} replicators of site {{ $labels.site }} claim to be the leader", runbook: docs/operations/alerts.md#isthmustwoleaders}
         - alert: IsthmusNoActiveSite
           expr: >-
             max by (site, group) (isthmus_failover_writable) == 0
@@ -337,7 +337,7 @@ spec:
             unless on (site, group) isthmus_failover_writable)
           for: 1m
           labels: {severity: critical}
-          annotations: {summary: "Site {{ $labels.site }} knows of no site that accepts the writes of failover group {{ $labels.group }}", runbook: docs/runbooks/IsthmusNoActiveSite.md}
+          annotations: {summary: "Site {{ $labels.site }} knows of no site that accepts the writes of failover group {{ $labels.group }}", runbook: docs/operations/alerts.md#isthmusnoactivesite}
         - alert: IsthmusTwoActiveSites
           expr: >-
             max by (site, group) (isthmus_failover_role{role="active"}) == 1
@@ -346,24 +346,24 @@ spec:
             "site", "$1", "peer", "(.*)")
           for: 1m
           labels: {severity: critical}
-          annotations: {summary: "Site {{ $labels.site }} accepts writes, but another active site of failover group {{ $labels.group }} takes it for a standby", runbook: docs/runbooks/IsthmusTwoActiveSites.md}
+          annotations: {summary: "Site {{ $labels.site }} accepts writes, but another active site of failover group {{ $labels.group }} takes it for a standby", runbook: docs/operations/alerts.md#isthmustwoactivesites}
         - alert: IsthmusDuplicateSite
           expr: >-
             max by (site) (isthmus_site_degraded{reason="DuplicateSite"}) > 0
           labels: {severity: critical}
-          annotations: {summary: "Site {{ $labels.site }} or one of its peers runs twice", runbook: docs/runbooks/IsthmusDuplicateSite.md}
+          annotations: {summary: "Site {{ $labels.site }} or one of its peers runs twice", runbook: docs/operations/alerts.md#isthmusduplicatesite}
         - alert: IsthmusStandbyBehind
           expr: >-
             max by (site, group) (isthmus_failover_member_up{role="active"}) == 1
             unless on (site, group) time() - isthmus_failover_received_until_timestamp_seconds < 60
           for: 10m
           labels: {severity: warning}
-          annotations: {summary: "Standby {{ $labels.site }} of failover group {{ $labels.group }} is over a minute behind, or cannot tell", runbook: docs/runbooks/IsthmusStandbyBehind.md}
+          annotations: {summary: "Standby {{ $labels.site }} of failover group {{ $labels.group }} is over a minute behind, or cannot tell", runbook: docs/operations/alerts.md#isthmusstandbybehind}
         - alert: IsthmusLateWrites
           expr: max by (site, group) (isthmus_failover_late_writes) > 0
           for: 5m
           labels: {severity: warning}
-          annotations: {summary: "Failover group {{ $labels.group }} at {{ $labels.site }} has acknowledged writes that wait to be accepted or dismissed", runbook: docs/runbooks/IsthmusLateWrites.md}
+          annotations: {summary: "Failover group {{ $labels.group }} at {{ $labels.site }} has acknowledged writes that wait to be accepted or dismissed", runbook: docs/operations/alerts.md#isthmuslatewrites}
         - alert: IsthmusDrillFailed
           expr: >-
             max by (site, peer, type) (isthmus_drill_last_timestamp_seconds{result="fail"})
@@ -371,31 +371,31 @@ spec:
             or max by (site, peer, type) (isthmus_drill_last_timestamp_seconds{result="fail"})
             unless max by (site, peer, type) (isthmus_drill_last_timestamp_seconds{result="pass"})
           labels: {severity: warning}
-          annotations: {summary: "The last drill ({{ $labels.type }}) of {{ $labels.site }} with {{ $labels.peer }} failed", runbook: docs/runbooks/IsthmusDrillFailed.md}
+          annotations: {summary: "The last drill ({{ $labels.type }}) of {{ $labels.site }} with {{ $labels.peer }} failed", runbook: docs/operations/alerts.md#isthmusdrillfailed}
         - alert: IsthmusDrillOverdue
           expr: >-
             time() - max by (site, peer) (isthmus_drill_last_timestamp_seconds{result="pass"}) > 90 * 86400
           for: 5m
           labels: {severity: warning}
-          annotations: {summary: "Site {{ $labels.site }} has not passed a failover drill with {{ $labels.peer }} in 90 days", runbook: docs/runbooks/IsthmusDrillOverdue.md}
+          annotations: {summary: "Site {{ $labels.site }} has not passed a failover drill with {{ $labels.peer }} in 90 days", runbook: docs/operations/alerts.md#isthmusdrilloverdue}
         - alert: IsthmusCrashed
           # A process that keeps crashing is scraped only now and then.
           expr: >-
             max by (site, instance) (max_over_time(isthmus_process_crashed[10m])) == 1
           labels: {severity: warning}
-          annotations: {summary: "A failed task has ended a process of site {{ $labels.site }}", runbook: docs/runbooks/IsthmusCrashed.md}
+          annotations: {summary: "A failed task has ended a process of site {{ $labels.site }}", runbook: docs/operations/alerts.md#isthmuscrashed}
         - alert: IsthmusDegraded
           expr: >-
             max by (site, reason) (isthmus_site_degraded) > 0
           for: 15m
           labels: {severity: warning}
-          annotations: {summary: "Site {{ $labels.site }} is degraded: {{ $labels.reason }}", runbook: docs/runbooks/IsthmusDegraded.md}
+          annotations: {summary: "Site {{ $labels.site }} is degraded: {{ $labels.reason }}", runbook: docs/operations/alerts.md#isthmusdegraded}
         - alert: IsthmusMetricsAbsent
           expr: >-
             absent(isthmus_rules)
           for: 5m
           labels: {severity: critical}
-          annotations: {summary: "Prometheus is not receiving metrics from any replicator", runbook: docs/runbooks/IsthmusMetricsAbsent.md}
+          annotations: {summary: "Prometheus is not receiving metrics from any replicator", runbook: docs/operations/alerts.md#isthmusmetricsabsent}
     - name: isthmus-nodes
       rules:
         - alert: IsthmusNoPrimary
@@ -406,7 +406,7 @@ spec:
             and on (site) last_over_time(isthmus_store_has_primary[1d]) unless on (site) isthmus_store_has_primary
           for: 1m
           labels: {severity: critical}
-          annotations: {summary: "The store of site {{ $labels.site }} has no primary, so writes fail", runbook: docs/runbooks/IsthmusNoPrimary.md}
+          annotations: {summary: "The store of site {{ $labels.site }} has no primary, so writes fail", runbook: docs/operations/alerts.md#isthmusnoprimary}
         - alert: IsthmusNodeDown
           # A node that is cut off from a working primary sees healthy members as down, so its reports are ignored.
           expr: >-
@@ -414,32 +414,32 @@ spec:
             (isthmus_store_has_primary < on (site) group_left max by (site) (isthmus_store_has_primary))) == 1
           for: 2m
           labels: {severity: critical}
-          annotations: {summary: "Store node {{ $labels.member }} at site {{ $labels.site }} is down, or refused by the other nodes", runbook: docs/runbooks/IsthmusNodeDown.md}
+          annotations: {summary: "Store node {{ $labels.member }} at site {{ $labels.site }} is down, or refused by the other nodes", runbook: docs/operations/alerts.md#isthmusnodedown}
         - alert: IsthmusFrequentElections
           # A rolling restart causes at most one election for each of the five candidates.
           expr: >-
             changes((max by (site) (isthmus_store_term) > 0)[30m:15s]) > 5
           labels: {severity: warning}
-          annotations: {summary: "The store of site {{ $labels.site }} has elected a primary {{ $value }} times in 30 minutes", runbook: docs/runbooks/IsthmusFrequentElections.md}
+          annotations: {summary: "The store of site {{ $labels.site }} has elected a primary {{ $value }} times in 30 minutes", runbook: docs/operations/alerts.md#isthmusfrequentelections}
         - alert: IsthmusNodeMetricsAbsent
           expr: >-
             sum by (site) (max by (site, member) (isthmus_store_node_role{role=~"primary|follower"}))
             > count by (site) (isthmus_store_has_primary)
           for: 10m
           labels: {severity: warning}
-          annotations: {summary: "Prometheus does not scrape every running store node of site {{ $labels.site }}", runbook: docs/runbooks/IsthmusNodeMetricsAbsent.md}
+          annotations: {summary: "Prometheus does not scrape every running store node of site {{ $labels.site }}", runbook: docs/operations/alerts.md#isthmusnodemetricsabsent}
     - name: isthmus-teams
       rules:
         - alert: IsthmusTeamNotReady
           expr: max by (site, team) (isthmus_team_resources_not_ready) > 0
           for: 30m
           labels: {severity: warning}
-          annotations: {summary: "A Bucket or BucketAccess of {{ $labels.team }} at site {{ $labels.site }} is not Ready", runbook: docs/runbooks/IsthmusTeams.md}
+          annotations: {summary: "A Bucket or BucketAccess of {{ $labels.team }} at site {{ $labels.site }} is not Ready", runbook: docs/operations/alerts.md#isthmusteams}
         - alert: IsthmusTeamNotReplicated
           expr: max by (site, team, class) (isthmus_team_unreplicated_buckets) > 0
           for: 15m
           labels: {severity: warning}
-          annotations: {summary: "A bucket of {{ $labels.team }} at site {{ $labels.site }} does not replicate as its class requires", runbook: docs/runbooks/IsthmusTeams.md}
+          annotations: {summary: "A bucket of {{ $labels.team }} at site {{ $labels.site }} does not replicate as its class requires", runbook: docs/operations/alerts.md#isthmusteams}
         - alert: IsthmusTeamQuotaFilling
           # Without a limit for the namespace, some buckets may have no quota, and the two sums cannot be compared.
           expr: >-
@@ -447,4 +447,4 @@ spec:
             and on (site, team, class) isthmus_team_quota_bytes
           for: 15m
           labels: {severity: warning}
-          annotations: {summary: "The buckets of {{ $labels.team }} at site {{ $labels.site }} have used over 90% of their quotas", runbook: docs/runbooks/IsthmusTeams.md}
+          annotations: {summary: "The buckets of {{ $labels.team }} at site {{ $labels.site }} have used over 90% of their quotas", runbook: docs/operations/alerts.md#isthmusteams}
