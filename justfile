@@ -18,10 +18,6 @@ only +TESTS:
 test:
     cargo test --workspace --locked
 
-# Adds what this version newly offers (verbs, keys, metrics, fields, routes) to the list of what stays: tests/released/offered.txt.
-offer:
-    ADD_OFFERED=1 cargo test --workspace --locked --test system released::what_was_released -- --nocapture
-
 # Regenerate the reference pages, docs/metrics.md, crds/ and the dashboards from the code.
 docs:
     UPDATE_DOCS=1 cargo test --workspace --locked --test system -- --nocapture released::manual::reference:: the_openapi_document_is_current

@@ -1,84 +1,66 @@
-"""Compare the Rust API, the OpenAPI document and the CRDs with every release in tests/released/api.
+"""Compare the product with the manual and the manifests of the last release, which tests/released/promised has.
 
-Exits with 0 if nothing that was released has broken.
+Exits with 0 if everything that they show still exists, or is listed as a deliberate break.
 """
 
 import argparse
-import gc
-import json
-import lzma
+import os
 import sys
-import tomllib
-from collections.abc import Iterator
+from collections.abc import Callable
 from pathlib import Path
 
-import yaml
+from . import ROOT, Files, breaks, names, release, schemas
+from .product import Product
 
-from . import Json, rust, rustdoc, schemas
-
-PACKAGES = ("isthmus", "storage-engine", "storage-cluster", "storage-consensus", "storage-drive", "storage-model")
-CRATES = [package.replace("-", "_") for package in PACKAGES]
-ROOT = Path(__file__).resolve().parents[2]
-RECORDS = ROOT / "tests/released/api"
+BREAKS = release.RECORDS / "breaks.txt"
 
 
-def read_schemas(source: Path) -> Json:
-    crds = [yaml.safe_load(file.read_text())["spec"] for file in source.glob("crds/*.yaml")]
+def differences(released: Files, current: Files, lacks: Callable[[set[str]], set[str]]) -> set[str]:
+    """`lacks` selects the names that the product does not have, from those that its generated pages leave out."""
+    promised, generated = names.promised(released), names.generated(current)
+    unlisted = {name for name in promised - generated if not name.endswith(names.REQUIRED)}
     return {
-        "openapi": json.loads((source / "docs/reference/openapi.json").read_text()),
-        "crds": {crd["names"]["kind"]: crd for crd in crds},
+        *(name + breaks.GONE for name in lacks(unlisted)),
+        *names.new_demands(promised, generated),
+        *schemas.breaks(schemas.read(released), schemas.read(current)),
     }
 
 
-def breaks(record: Json, current: Json, workspace: rustdoc.Workspace | None) -> Iterator[str]:
-    yield from schemas.openapi_breaks(record["openapi"], current["openapi"])
-    yield from schemas.crd_breaks(record["crds"], current["crds"])
-    if workspace:
-        released = set(record["rust"])
-        yield from rust.breaks(released, rust.describe(workspace, CRATES, released))
+def check(binary: Path) -> bool:
+    commit, released = release.recorded()
+    found = differences(released, release.working_tree(), Product(binary).lacks)
+    steps = breaks.upgrade_steps((ROOT / "CHANGELOG.md").read_text(), release.version(released))
+    problems = list(breaks.problems(found, BREAKS.read_text(), steps))
+    if release.from_git(commit) not in (None, released):
+        problems.append(f"the archive differs from commit {commit}; run: bin/api-check --record {commit}")
 
-
-def check(records: dict[str, Json], current: Json, workspace: rustdoc.Workspace | None) -> bool:
-    accepted = tomllib.loads((RECORDS / "accepted.toml").read_text())
-    found = list(schemas.numbered_names([record["openapi"] for record in records.values()], current["openapi"]))
-    for release, record in records.items():
-        differences = {each.partition("\n")[0]: each for each in breaks(record, current, workspace)}
-        found += [f"{release}  {text}" for line, text in differences.items() if line not in accepted.get(release, [])]
-    compared = f"{'the Rust API, ' if workspace else ''}the OpenAPI document and the CRDs"
-    print(*found, f"{'FAILED' if found else 'COMPATIBLE'}  compared {compared} with {', '.join(records)}", sep="\n")
-    return not found
+    compared = f"{len(names.promised(released))} names, the OpenAPI document, the CRDs and the chart's values"
+    print(*problems, f"{'FAILED' if problems else 'COMPATIBLE'}  compared {compared} with {commit}", sep="\n")
+    if problems:
+        print(f"Bring back what is gone, or list a deliberate break in {BREAKS.relative_to(ROOT)}.")
+    return not problems
 
 
 def main() -> int:
-    files = {file.name.removesuffix(".json.xz"): file for file in sorted(RECORDS.glob("*.json.xz"))}
     parser = argparse.ArgumentParser(prog="bin/api-check", description=__doc__)
-    parser.add_argument("--source", type=Path, default=ROOT, help="Read this checkout instead of the working tree.")
-    parser.add_argument("--build", type=Path, help="Read Cargo's JSON messages from this file instead of compiling.")
+    built = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"), "debug/isthmus")
+    parser.add_argument("binary", nargs="?", type=Path, default=built, help="Default: the development build.")
     add = parser.add_mutually_exclusive_group().add_argument
-    add("--schemas", action="store_true", help="Leave out the Rust API, so that nothing is compiled.")
-    add("--new", choices=files, help="List what the Rust API has gained since this release.")
-    add("--record", metavar="RELEASE", help="Save the interfaces as those of this release.")
+    add("--list", action="store_true", help="Print the promised names.")
+    add("--record", metavar="COMMIT", help="Make this commit the release to compare with.")
     options = parser.parse_args()
-    if not files and not options.record:
-        parser.error(f"{RECORDS} has no release to compare with")
 
-    records = {release: json.loads(lzma.decompress(file.read_bytes())) for release, file in files.items()}
-    current = read_schemas(options.source)
-    if options.schemas:
-        return 0 if check(records, current, None) else 1
-    workspace = rustdoc.Workspace(rustdoc.document(options.source, PACKAGES, options.build))
-    if options.record:
-        text = json.dumps(current | {"rust": sorted(rust.describe(workspace, CRATES))}, indent=1, sort_keys=True)
-        (RECORDS / f"{options.record}.json.xz").write_bytes(lzma.compress(text.encode()))
-    elif options.new:
-        released = set(records[options.new]["rust"])
-        print(*sorted(rust.describe(workspace, CRATES, released) - released), sep="\n")
-    elif not check(records, current, workspace):
+    if options.list:
+        print(*sorted(names.promised(release.recorded()[1])), sep="\n")
+    elif options.record:
+        files = release.from_git(options.record) or parser.error(f"Git does not know the commit {options.record}")
+        print(f"Wrote {release.record(options.record, files)}. Now delete the lines of {BREAKS.name}.")
+    elif not options.binary.is_file():
+        parser.error(f"{options.binary} does not exist; run: cargo build")
+    elif not check(options.binary):
         return 1
     return 0
 
 
 if __name__ == "__main__":
-    # Collections would walk rustdoc's millions of objects again and again.
-    gc.disable()
     sys.exit(main())

@@ -1,11 +1,13 @@
-"""Compares OpenAPI documents and CRDs. A difference counts as a break unless it is known to be harmless."""
+"""Compares OpenAPI documents, CRDs and chart values. A difference is a break unless it is known to be harmless."""
 
 import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from . import Json
+import yaml
+
+from . import Files, Json
 
 PROSE = {"description", "title", "summary", "examples", "message", "messageExpression"}
 UPPER_BOUNDS = {"maximum", "maxLength", "maxItems", "maxProperties"}
@@ -45,7 +47,7 @@ class Use:
 
     def _keyword(self, place: str, key: str, old: Json, new: Json) -> Iterator[str]:
         in_both = old is not None and new is not None
-        if key == "properties":
+        if key in ("properties", "definitions"):
             for name in old or {}:
                 yield from self.compare(f"{place}.{name}", old[name], (new or {}).get(name))
         elif key == "required":
@@ -139,9 +141,25 @@ def openapi_breaks(released: Json, current: Json) -> Iterator[str]:
         yield from Use(name in written, name in read).compare(f"schema {name}", old, new)
 
 
-def numbered_names(released: list[Json], current: Json) -> Iterator[str]:
+def numbered_names(released: Json, current: Json) -> Iterator[str]:
     """Find types of the same name. The generator numbers them as it meets them, so any new field can swap them."""
     names = current["components"]["schemas"].keys()
-    for name in sorted(names - {name for each in released for name in each["components"]["schemas"]}):
+    for name in sorted(names - released["components"]["schemas"].keys()):
         if name[-1].isdigit() and (stem := name.rstrip("0123456789")) in names:
             yield f"schema {name}: two types are named {stem}; give the new one #[schemars(rename)]"
+
+
+def read(files: Files) -> Json:
+    crds = [yaml.safe_load(text)["spec"] for path, text in files.items() if re.fullmatch(r"crds/.*\.yaml", path)]
+    return {
+        "openapi": json.loads(files["docs/reference/openapi.json"]),
+        "crds": {crd["names"]["kind"]: crd for crd in crds},
+        "values": json.loads(files["manifests/chart/values.schema.json"]),
+    }
+
+
+def breaks(released: Json, current: Json) -> Iterator[str]:
+    yield from openapi_breaks(released["openapi"], current["openapi"])
+    yield from numbered_names(released["openapi"], current["openapi"])
+    yield from crd_breaks(released["crds"], current["crds"])
+    yield from Use(is_written=True, is_read=False).compare("values", released["values"], current["values"])

@@ -1,12 +1,11 @@
-"""Injects breaks into the repository's OpenAPI document and CRDs."""
+"""Injects breaks into the repository's OpenAPI document, CRDs and chart."""
 
 import copy
 import unittest
 
-from api_check import Json, schemas
-from api_check.__main__ import ROOT, breaks, read_schemas
+from api_check import Json, release, schemas
 
-CURRENT = read_schemas(ROOT)
+CURRENT = schemas.read(release.working_tree())
 VERSION = "crds ReplicationRule versions 0"
 SPEC = f"{VERSION} schema openAPIV3Schema properties spec"
 SCHEMAS = "openapi components schemas"
@@ -42,21 +41,25 @@ class Schemas(unittest.TestCase):
             (f"{SCHEMAS} ApiError", None, "schema ApiError: removed"),
             (f"{SCHEMAS} ApiError required", None, "may now be absent"),
             (f"{SCHEMAS} AccountRequest oneOf", [{"const": "a"}], "schema AccountRequest"),
+            ("values properties image properties tag", None, "values.image.tag: removed"),
+            ("values properties ordering enum", ["None"], 'values.ordering enum: lost "CommitOrder"'),
+            ("values definitions name type", "integer", "values.name type: changed"),
         ]
         for path, value, expected in cases:
             with self.subTest(path):
-                self.assertIn(expected, "\n".join(breaks(CURRENT, changed(path, value), None)))
+                self.assertIn(expected, "\n".join(schemas.breaks(CURRENT, changed(path, value))))
 
     def test_harmless_changes_pass(self) -> None:
         for path, value in [
             (f"{SPEC} properties added", {"type": "string"}),
             (f"{SPEC} properties bucket maxLength", 5000),
             (f"{SPEC} required", None),
+            ("values definitions added", {"type": "string"}),
             (f"{SCHEMAS} ApiError description", "Other words."),
         ]:
             with self.subTest(path):
-                self.assertEqual(list(breaks(CURRENT, changed(path, value), None)), [])
+                self.assertEqual(list(schemas.breaks(CURRENT, changed(path, value))), [])
 
     def test_a_second_type_of_the_same_name_is_refused(self) -> None:
-        (found,) = schemas.numbered_names([CURRENT["openapi"]], changed(f"{SCHEMAS} ApiError2", {})["openapi"])
+        (found,) = schemas.breaks(CURRENT, changed(f"{SCHEMAS} ApiError2", {}))
         self.assertIn("two types are named ApiError", found)

@@ -45,13 +45,6 @@ async fn the_openapi_document_is_current_and_every_route_has_a_case() {
         let mut bodies = cases().into_iter().filter_map(|case| case.request.strip_prefix("POST /accounts "));
         assert!(bodies.any(|body| body.trim_start_matches('{').starts_with(&name)), "no case for {variant}");
     }
-    // Another test keeps this list complete. The socket also has the routes of the admin port, which are not commands.
-    let offered = include_str!("../released/offered.txt");
-    for route in offered.lines().filter_map(|line| line.strip_prefix("route site admin_socket ")) {
-        let (path, method) = route.split_once(": ").unwrap();
-        let is_public = offered.contains(&format!("route site admin_listen {route}"));
-        assert!(is_public || routes.contains(&format!("{method} {path}")), "{route} is not in the admin API");
-    }
 }
 
 #[tokio::test]

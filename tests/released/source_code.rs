@@ -1,25 +1,7 @@
-//! Extracts environment variable names from the source code, and candidate route paths for `admin.rs`.
-use super::Facts;
+//! Reads the product's source code, for the tests that search it.
 use crate::source_dirs;
-use regex::Regex;
 use std::fs;
 use std::path::{Path, PathBuf};
-
-/// Adds the environment variables. Their names are string literals in the code outside of its tests. Those that only
-/// tests use are left out.
-pub fn add_variables(facts: &mut Facts) {
-    let name = Regex::new(r#""((?:ISTHMUS|OTEL)_[A-Z_]+)"|env::var(?:_os)?\("([A-Z_]+)"\)"#).expect("it is one");
-    for (path, text) in read_sources() {
-        if path.components().any(|part| part.as_os_str().to_string_lossy().starts_with("tests")) {
-            continue;
-        }
-        let code = text.split("#[cfg(test)]").next().unwrap_or_default();
-        let found = name.captures_iter(code).filter_map(|found| found.get(1).or(found.get(2)));
-        let offered =
-            found.map(|name| name.as_str()).filter(|name| *name != "PATH" && !name.starts_with("ISTHMUS_TEST_"));
-        facts.extend(offered.map(|name| format!("variable {name}")));
-    }
-}
 
 /// The source files of the product: path and text.
 pub fn read_sources() -> Vec<(PathBuf, String)> {

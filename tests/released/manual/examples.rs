@@ -4,7 +4,6 @@
 //! refers to.
 use super::{pages, read, split};
 use crate::manifests::chart;
-use crate::released::isthmus;
 use isthmus_config::setup::documents;
 use isthmus_rule::resource::API_VERSION;
 use isthmus_support::document;
@@ -83,7 +82,9 @@ fn referenced_resources(resources: &[Json]) -> Vec<String> {
 fn check(text: &str, args: &[&str]) -> Vec<String> {
     let directory = tempfile::tempdir().expect("create a directory");
     fs::write(directory.path().join("example.yaml"), text).expect("write the example");
-    let report = isthmus(directory.path(), &[&["check", "-o", "json"], args].concat());
+    let output = crate::harness::isthmus(directory.path(), &[&["check", "-o", "json"], args].concat());
+    assert!(output.stderr.is_empty(), "isthmus check {args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    let report = String::from_utf8_lossy(&output.stdout).into_owned();
     let report: Json = serde_json::from_str(&report).expect("a JSON report");
     let problems = report["problems"].as_array().expect("a list of problems");
     assert_eq!(report["verdict"] == "VALID", problems.is_empty(), "{report}");

@@ -1,9 +1,8 @@
-//! Discovers the routes of each role's admin listener and local socket.
+//! Checks the routes of each role's admin listener and local socket.
 //!
 //! There is no route list, so each path found in the source is requested from a real process with an unsupported
 //! method. If the route exists, the response lists its allowed methods.
 use super::source_code::read_sources;
-use super::{Facts, isthmus};
 use crate::harness::{self, Process};
 use regex::Regex;
 use serde_json::Value as Json;
@@ -35,8 +34,9 @@ fn allowed_methods(mut listener: impl Read + Write, path: &str) -> Vec<String> {
     allowed.split(',').filter(|method| !method.is_empty() && *method != "HEAD").map(String::from).collect()
 }
 
-/// Adds every route of every role.
-pub async fn add_routes(facts: &mut Facts) {
+#[tokio::test(flavor = "multi_thread")]
+async fn every_role_serves_the_probes_and_every_command_is_in_the_admin_api() {
+    let document: Json = serde_json::from_str(include_str!("../../docs/reference/openapi.json")).expect("it is JSON");
     let literal = Regex::new(r#""(/[a-z/._-]*)""#).expect("it is one");
     let sources = read_sources();
     let paths = sources.iter().flat_map(|(_, text)| literal.captures_iter(text).map(|found| found.extract::<1>().1[0]));
@@ -44,7 +44,7 @@ pub async fn add_routes(facts: &mut Facts) {
 
     let folder = tempfile::tempdir().expect("make a directory");
     let dir = folder.path();
-    isthmus(dir, &["tools", "certs", "refs/secrets", "--trust-domain", "example.org", "--site", "fra=127.0.0.1"]);
+    harness::said(dir, "tools certs refs/secrets --trust-domain example.org --site fra=127.0.0.1", 0);
     fs::write(dir.join("secret-key"), "a-secret-key").expect("write the secret key");
     let store = |role: &str| {
         format!(
@@ -65,13 +65,21 @@ pub async fn add_routes(facts: &mut Facts) {
     let at_site = start(dir, "site", &(store("site") + &replicator("site"))).await;
     for (role, (_process, ports)) in [("store", at_store), ("replicator", at_replicator), ("site", at_site)] {
         let admin = ports["admin"].as_str().expect("every role has an admin listener");
-        for path in &paths {
-            let methods = allowed_methods(TcpStream::connect(admin).expect("it listens"), path);
-            facts.extend(methods.into_iter().map(|method| format!("route {role} admin_listen {path}: {method}")));
-            if role != "store" {
-                let methods =
-                    allowed_methods(UnixStream::connect(dir.join(format!("{role}.sock"))).expect("it listens"), path);
-                facts.extend(methods.into_iter().map(|method| format!("route {role} admin_socket {path}: {method}")));
+        let public = |path: &str| allowed_methods(TcpStream::connect(admin).expect("it listens"), path);
+        for path in ["/livez", "/readyz", "/metrics"] {
+            assert_eq!(public(path), ["GET"], "{role} {path}");
+        }
+        if role == "store" {
+            continue;
+        }
+
+        // The socket also has the routes of the admin listener, which are not commands.
+        let socket = || UnixStream::connect(dir.join(format!("{role}.sock"))).expect("it listens");
+        assert_eq!(allowed_methods(socket(), "/status"), ["GET"], "{role}");
+        for &path in &paths {
+            for method in allowed_methods(socket(), path) {
+                let is_in_admin_api = document["paths"][path][method.to_lowercase()].is_object();
+                assert!(is_in_admin_api || public(path).contains(&method), "{method} {path} is not in the admin API");
             }
         }
     }
