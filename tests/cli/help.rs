@@ -65,3 +65,10 @@ fn a_removed_spelling_is_refused() {
         assert!(output.status.code() == Some(64) && stderr(&output).contains("Usage:"), "{line}: {output:?}");
     }
 }
+
+#[test]
+fn the_removed_variable_does_not_send_a_command_to_the_default_site() {
+    let mut remove = crate::harness::command();
+    remove.args(["user", "remove", "ann"]).env("ISTHMUS_PROFILE", "ams");
+    assert!(crate::harness::ended(&remove.output().expect("run isthmus"), 64).contains("set ISTHMUS_SITE"));
+}

@@ -74,6 +74,10 @@ impl TargetArgs {
     pub fn selection(&self) -> anyhow::Result<Option<String>> {
         let of_profile = |name: String| format!("{PROFILE_PREFIX}{name}");
         let typed = self.name();
+        // A script that still sets this variable must not change another site than it means.
+        let has_removed_variable = profiles::variable("ISTHMUS_PROFILE").is_some();
+        ensure!(typed.is_some() || !has_removed_variable, "ISTHMUS_PROFILE selects no site; set ISTHMUS_SITE instead");
+
         let default = typed.is_none().then(profiles::default).flatten().map(of_profile);
         if let Some(profile) =
             default.as_ref().filter(|_| Path::new("site.yaml").exists() || Path::new(socket::SOCKET).exists())
