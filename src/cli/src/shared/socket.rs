@@ -93,14 +93,6 @@ pub fn find(typed: &str) -> Result<PathBuf, String> {
     Ok(running.pop().unwrap_or(own))
 }
 
-/// Sends a request without a body and parses the JSON response.
-///
-/// # Errors
-/// Fails if the request is rejected or times out, or if the process is unreachable.
-pub async fn ask<T: DeserializeOwned>(socket: &Path, method: Method, path: &str) -> Result<T, Error> {
-    Call::new(socket, method, path).send().await
-}
-
 /// Sends a request without a body to the admin socket, and waits up to `timeout` for the JSON response.
 ///
 /// # Errors
