@@ -13,7 +13,7 @@ from .process import run
 
 # The upgrade scenario starts from this commit, which is the previous release.
 # bin/release-check reads this line too.
-PREVIOUS_RELEASE = "a5ebdd65"
+PREVIOUS_RELEASE = "f4218507"
 BUILDS = STATE / "builds"
 BUILD_SECONDS = 3600
 STOCK_IMAGES = {

@@ -1,0 +1,209 @@
+"""Upgrades two sites one process at a time, and rolls them back: `mixed_releases.py PREVIOUS_BINARY BINARY`.
+
+fra has three nodes, and ams a separate store and replicator. In every combination of releases, both sites must
+replicate objects, buckets and users, and answer the commands that involve the other one. The processes restart with the
+command lines of the previous release's systemd unit and manifests. KEEP=1 leaves the directory of a failed run.
+"""
+
+import itertools
+import os
+import re
+import shlex
+import subprocess
+import sys
+import tarfile
+import time
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+sys.path.insert(0, str(HERE.parent / "fixtures/0.3.0"))
+sys.dont_write_bytecode = True
+
+from fixture_sites import ADMIN, Clock, Site, describe, equal, free_port, until, workspace  # noqa: E402
+
+# Larger than a shard in the commit log, and than a chunk between sites.
+LARGE_BYTES = 9 << 20
+TAGS = b"<Tagging><TagSet><Tag><Key>team</Key><Value>web</Value></Tag></TagSet></Tagging>"
+rounds = itertools.count(1)
+
+
+def shipped(path: str, pattern: str) -> str:
+    """Returns a part of a manifest of the previous release."""
+    (archive,) = HERE.glob("promised/*.tar.xz")
+    with tarfile.open(archive) as tar:
+        file = tar.extractfile(f"manifests/{path}")
+        assert file, f"{archive} lacks {path}"
+        return str(re.findall(pattern, file.read().decode())[0])
+
+
+def unit_command() -> list[str]:
+    return shlex.split(shipped("systemd/isthmus@.service", r"ExecStart=(.*)").replace("$$", "$"))
+
+
+def pod_command(role: str) -> list[str]:
+    return ["isthmus", *shipped(f"base/{role}.yaml", r"args: \[(.*)\]").replace("/etc/isthmus/", "").split(", ")]
+
+
+class SystemClock(Clock):
+    def __init__(self) -> None:
+        self.environment, self.wall = {}, 0
+
+
+class Process(Site):
+    """A process in a site's directory. Its commands use the same binary as it does."""
+
+    def __init__(self, directory: Path, binary: Path, role: str = "") -> None:
+        super().__init__(directory, binary, SystemClock())
+        self.name = f"{self.name}-{role}" if role else self.name
+        self.log = directory.with_name(f"{self.name}.log")
+        self.command = pod_command(role) if role else unit_command()
+
+    def spawn(self, command: list[str]) -> None:
+        programs = Path(self.dir.parent, "bin", self.name)
+        programs.mkdir(parents=True, exist_ok=True)
+        (programs / "isthmus").unlink(missing_ok=True)
+        (programs / "isthmus").symlink_to(self.binary)
+
+        keys = {"ISTHMUS_ACCESS_KEY": ADMIN[0], "ISTHMUS_SECRET_KEY": ADMIN[1]}
+        environment = self.environment | keys | {"PATH": f"{programs}:{os.defpath}"}
+        directory = self.dir if self.dir.exists() else self.dir.parent
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(command, cwd=directory, env=environment, stdout=log, stderr=log)
+
+    def create(self, *options: str) -> None:
+        self.spawn(["isthmus", "serve", self.dir.name, "--listen", "127.0.0.1:0", "--address", "127.0.0.1", *options])
+
+    def wait_for_s3(self) -> None:
+        self.shows("status", "HEALTHY|DEGRADED")
+        configuration = "".join(file.read_text() for file in self.dir.glob("*.yaml"))
+        self.s3.port = int(re.findall(r"s3_listen: \S+:(\d+)", configuration)[0])
+
+    def install(self, binary: Path) -> None:
+        self.stop()
+        self.binary = binary
+        self.spawn(self.command)
+
+
+def create_sites(nodes: list[Process], ams: Process) -> None:
+    first = nodes[0]
+    addresses = ",".join(f"127.0.0.1:{free_port()}" for _ in nodes)
+    first.create("--name", "fra", "--node", first.name, "--nodes", addresses)
+    until("the first node's directory", (first.dir / "store.yaml").exists)
+    token = subprocess.check_output([first.binary, "serve", first.dir, "--print-token"], text=True).strip()
+    for node in nodes[1:]:
+        node.create("--token", token, "--node", node.name)
+    ams.create()
+    for process in (*nodes, ams):
+        process.wait_for_s3()
+
+    invitation = first.succeeds("peer invite ams --all --recovery-window 30d")
+    ams.run(f"peer join {re.findall(r'isthmus1-[^ ]+', invitation)[0]} --all --recovery-window 30d")
+    first.run("failover allow --no-wait", check=False)
+    ams.succeeds("failover allow")
+
+
+def separate(site: Process) -> tuple[Process, Process]:
+    """Stops a site, and starts its store and its replicator as two processes."""
+    site.stop()
+    domain, api = "ams.isthmus.internal", f"127.0.0.1:{free_port()}"
+    certificates = ["tools", "certs", "refs/secrets", "--trust-domain", domain, "--site", "ams=127.0.0.1"]
+    subprocess.run([site.binary, *certificates], cwd=site.dir, check=True, stdout=subprocess.DEVNULL)
+    resource = site.dir / "rules/site.yaml"
+    text = resource.read_text().replace("127.0.0.1:9001", api)
+    resource.write_text(text.replace("apiTlsSecretRef: {name: own-tls}", "apiTlsSecretRef: {name: ams}"))
+
+    of_store, key, of_replicator = (site.dir / "site.yaml").read_text().partition("rules_dir:")
+    (site.dir / "site.yaml").unlink()
+    (site.dir / "replicator.yaml").write_text(key + of_replicator)
+    (site.dir / "store.yaml").write_text(
+        f'{of_store}origin: ams\nadmin_listen: "127.0.0.1:0"\napi:\n  listen: "{api}"\n'
+        f'  tls_dir: refs/secrets/ams/store\n  clients: ["spiffe://{domain}/site/ams/replicator"]\n'
+    )
+
+    store, replicator = (Process(site.dir, site.binary, role) for role in ("store", "replicator"))
+    for process in (store, replicator):
+        process.install(site.binary)
+    replicator.s3 = site.s3
+    return store, replicator
+
+
+def write(site: Process, name: str) -> None:
+    """Creates a bucket and a user, with each kind of change that a link sends."""
+    site.succeeds(f"bucket add {name}")
+    site.succeeds(f"user add {name} --policy readonly")
+    for method, target, body in [
+        ("PUT", "small", b"first"),
+        ("PUT", "small", b"second"),
+        ("PUT", "small?tagging", TAGS),
+        ("PUT", "large", os.urandom(LARGE_BYTES)),
+        ("PUT", "deleted", b"deleted"),
+        ("DELETE", "deleted", b""),
+    ]:
+        until(f"{method} {name}/{target}", lambda: site.s3.call(method, f"/{name}/{target}", body))  # noqa: B023
+
+
+def exchange(active: Process, standby: Process, standby_name: str) -> None:
+    """Writes at the active site, and makes the other one active once it has everything."""
+    name = f"round-{next(rounds)}"
+    write(active, name)
+    oldest = describe(active.s3, name)[-1]
+    active.s3.call("DELETE", f"/{name}/{oldest['Key']}?versionId={oldest['VersionId']}")
+
+    until(f"{name} at {standby_name}", lambda: equal(describe(standby.s3, name), describe(active.s3, name)))
+    standby.succeeds(f"user show {name}")
+    active.succeeds(f"rule verify site:{name}:{standby_name} --content")
+    active.succeeds(f"peer verify {standby_name}")
+    active.succeeds(f"object locate {name}/large")
+    standby.succeeds(f"object who-deleted {name}/deleted")
+    active.succeeds(f"failover switch {standby_name}")
+
+
+def main(previous: Path, current: Path, root: Path) -> None:
+    nodes = [Process(root / f"node{number}", previous) for number in (1, 2, 3)]
+    ams = Process(root / "ams", previous)
+    create_sites(nodes, ams)
+
+    def check(what: str, primary: Process) -> None:
+        """Both sites are written to. At fra, the requests arrive at a node that must forward them."""
+        began = time.monotonic()
+        primary.succeeds(f"storage move-primary {primary.name}")
+        fra = nodes[nodes.index(primary) - 1]
+        for site in (fra, ams):
+            site.shows("status", "^HEALTHY")
+        fra.succeeds("failover switch fra")
+        exchange(fra, ams, "ams")
+        exchange(ams, fra, "fra")
+        print(f"passed in {time.monotonic() - began:.0f} s: {what}", flush=True)
+
+    def install_on(machines: list[Process], binary: Path) -> None:
+        for machine in machines:
+            machine.install(binary)
+            machine.shows("status", "^HEALTHY")
+
+    install_on([ams], current)
+    check("a new site, started by the previous unit, with a previous peer", nodes[0])
+
+    install_on([ams], previous)
+    install_on(nodes[:1], current)
+    check("a new primary among previous nodes, with a previous peer", nodes[0])
+    check("a previous primary behind a new node", nodes[1])
+
+    install_on(nodes[1:], current)
+    store, ams = separate(ams)
+    store.install(current)
+    check("a new store with a previous replicator", nodes[2])
+
+    store.install(previous)
+    ams.install(current)
+    check("a previous store with a new replicator", nodes[2])
+
+    install_on([ams, *nodes], previous)
+    check("the previous release, on what the new one has written", nodes[0])
+    until("equal sites", lambda: equal(ams.contents(), nodes[0].contents()))
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 3:
+        sys.exit(__doc__)
+    with workspace() as directory:
+        main(Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve(), directory)
