@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a Lease lasts and how often it is renewed. Source: the defaults of client-go.
 #[derive(Clone, Copy, Debug)]
-pub struct LeaseTiming {
+pub struct ElectionTiming {
     /// The time after its last renewal at which the Lease expires.
     pub duration: Duration,
     /// The time after which a leader that cannot renew the Lease steps down. It is shorter than `duration`, so that
@@ -32,9 +32,9 @@ pub struct LeaseTiming {
     pub retry: Duration,
 }
 
-impl Default for LeaseTiming {
+impl Default for ElectionTiming {
     fn default() -> Self {
-        LeaseTiming {
+        ElectionTiming {
             duration: Duration::from_secs(15),
             renew_deadline: Duration::from_secs(10),
             retry: Duration::from_secs(2),
@@ -69,7 +69,7 @@ pub struct Election {
     name: String,
     /// The name of this process; no other process ever has the same.
     me: String,
-    timing: LeaseTiming,
+    timing: ElectionTiming,
     clock: Arc<dyn Clock>,
     leadership: watch::Sender<Leadership>,
     /// The resource version seen last, and since when.
@@ -86,7 +86,7 @@ impl Election {
         cluster: &Cluster,
         name: &str,
         me: String,
-        timing: LeaseTiming,
+        timing: ElectionTiming,
         clock: Arc<dyn Clock>,
         leadership: watch::Sender<Leadership>,
     ) -> Election {

@@ -6,7 +6,7 @@ use super::Failed::{Configuration, Unprepared};
 use super::own_site::{identity, own_site};
 use anyhow::Context;
 use isthmus_config as config;
-use isthmus_controller::lease::{Election, LeaseTiming, journal_kind};
+use isthmus_controller::lease::{Election, ElectionTiming, journal_kind};
 use isthmus_controller::status::Writer;
 use isthmus_controller::{Controller, Services, TeamController};
 use isthmus_journal as journal;
@@ -84,7 +84,7 @@ impl Watching {
             }
         }
         let journal = if matches!(journal, journal::Settings::Postgres(_)) { "PostgreSQL" } else { "SQLite" };
-        journal_kind::wait_for_other_kind(&cluster, &settings.lease, journal, LeaseTiming::default()).await;
+        journal_kind::wait_for_other_kind(&cluster, &settings.lease, journal, ElectionTiming::default()).await;
         let secrets = Secrets::new(refs.clone(), !settings.watches_secrets);
         let (tell, _) = watch::channel(Resources::default());
         let (tell_objects, objects) = watch::channel(None);
@@ -178,7 +178,7 @@ impl Watching {
             Ok(host) if !host.is_empty() => format!("{host}_{process}"),
             _ => process,
         };
-        let election = Election::new(&self.cluster, &self.lease, me.clone(), LeaseTiming::default(), clock, tell);
+        let election = Election::new(&self.cluster, &self.lease, me.clone(), ElectionTiming::default(), clock, tell);
         let writer = Writer::new(self.cluster.clone(), &me);
         let (objects, rules) = (self.objects.clone(), self.rules());
         self.duties.spawn(worker::inherit(election.announcing(self.journal).run(drained.clone())));

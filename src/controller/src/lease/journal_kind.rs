@@ -1,6 +1,6 @@
 //! Keeps replicators on SQLite and on PostgreSQL from serving one site together. Link leases live in the journal, so both
 //! would own every link. The leader names its kind of journal on the Lease, and a replicator with the other kind waits.
-use super::LeaseTiming;
+use super::ElectionTiming;
 use crate::status::recorder;
 use isthmus_rule::watch_kube::cluster::{Cluster, chain};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -29,7 +29,7 @@ fn conflict(lease: &Lease, own: &str) -> Option<String> {
 }
 
 /// Waits until no running replicator with another kind of journal than `own` holds the Lease called `name`.
-pub async fn wait_for_other_kind(cluster: &Cluster, name: &str, own: &str, timing: LeaseTiming) {
+pub async fn wait_for_other_kind(cluster: &Cluster, name: &str, own: &str, timing: ElectionTiming) {
     let leases: Api<Lease> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
     // The resource version of the conflicting Lease, and when it was first seen.
     let mut seen: Option<(Option<String>, Instant)> = None;

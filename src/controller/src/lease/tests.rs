@@ -26,7 +26,7 @@ struct Candidate {
     task: tokio::task::JoinHandle<()>,
 }
 
-const TIMING: LeaseTiming = LeaseTiming {
+const TIMING: ElectionTiming = ElectionTiming {
     duration: Duration::from_secs(1),
     renew_deadline: Duration::from_millis(700),
     retry: Duration::from_millis(50),
@@ -93,12 +93,12 @@ async fn a_lead_that_cannot_be_renewed_ends_before_others_may_take_it() {
     for silent in [false, true] {
         let mock = Mock::default();
         let (tell, mut leads) = watch::channel(Leadership::default());
-        let (me, terms) = ("a".to_string(), LeaseTiming::default());
+        let (me, timing) = ("a".to_string(), ElectionTiming::default());
         let election = Election::new(
             &Cluster::new(mock.client(), "default"),
             "isthmus-controller",
             me,
-            terms,
+            timing,
             Arc::new(SystemClock),
             tell,
         );
@@ -110,7 +110,7 @@ async fn a_lead_that_cannot_be_renewed_ends_before_others_may_take_it() {
             false => mock.fail("Lease", Some(500)),
         }
         leads.wait_for(|l| !l.is_ours).await.expect("it takes part");
-        assert!(since.elapsed() <= terms.renew_deadline, "silent: {silent}, after {:?}", since.elapsed());
+        assert!(since.elapsed() <= timing.renew_deadline, "silent: {silent}, after {:?}", since.elapsed());
         task.abort();
     }
 }

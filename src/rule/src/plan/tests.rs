@@ -68,13 +68,12 @@ fn rule(name: &str, peers: &[&str]) -> Rule {
 fn set(rules: Vec<Rule>) -> Resources {
     Resources {
         sites: [("fra".to_string(), site())].into(),
-        foreign: BTreeMap::new(),
         peers: ["ams", "nyc"].map(|p| (p.to_string(), peer(p))).into(),
         rules: rules.into_iter().map(|r| (r.name.clone(), r)).collect(),
-        users: Default::default(),
-        migrations: Default::default(),
+        ..Resources::default()
     }
 }
+
 /// The changes as short words: `start logs>ams`.
 fn words(old: &Resources, new: &Resources) -> Vec<String> {
     let names: BTreeMap<String, String> =

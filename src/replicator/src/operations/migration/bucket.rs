@@ -77,7 +77,7 @@ impl BucketTask {
                 self.setup.expire();
                 self.asked_at = Instant::now();
             }
-            while !rules.has_changed() {
+            while !rules.borrow().has_changed() {
                 worker.pass(Box::pin(self.pass(&doc, desired))).await;
                 let left = self.report.progress.and_then(|progress| progress.seconds_left());
                 let left = left.and_then(|seconds| Duration::try_from_secs_f64(seconds / 3.0).ok());
