@@ -66,7 +66,7 @@ async fn on_drives(dir: &Path, versions: u64) {
             let (here, there) = (here.clone(), there.clone());
             async move {
                 let version = put(&here, number).await;
-                there.apply(BUCKET, version, None, None).await.expect("applies");
+                there.replicas.apply(BUCKET, version, None, None).await.expect("applies");
             }
         })
         .buffer_unordered(WRITES_AT_ONCE)

@@ -82,7 +82,7 @@ impl World {
         let folder = Folder::new();
         let (fra, ams) = (objects_by("fra", ahead), objects_by("ams", Arc::new(SystemClock)));
         for store in [&fra, &ams] {
-            store.create_bucket("good", Versioning::Enabled).await.unwrap();
+            store.buckets.create_bucket("good", Versioning::Enabled).await.unwrap();
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         folder.write_sites(listener.local_addr().unwrap().port(), &format!("[{grants}]"));
@@ -116,11 +116,11 @@ impl World {
 
     /// Deletes all that a bucket of `fra` holds, and it, and makes it again.
     async fn remake(&self, bucket: &str) {
-        for version in self.fra.versions(bucket, "k").await.unwrap() {
-            self.fra.delete(bucket, "k", Some(version.id), Conditions::default(), false).await.unwrap();
+        for version in self.fra.reader.versions(bucket, "k").await.unwrap() {
+            self.fra.operations.delete(bucket, "k", Some(version.id), Conditions::default(), false).await.unwrap();
         }
-        self.fra.delete_bucket(bucket).await.unwrap();
-        self.fra.create_bucket(bucket, Versioning::Enabled).await.unwrap();
+        self.fra.bucket_admin.delete_bucket(bucket).await.unwrap();
+        self.fra.buckets.create_bucket(bucket, Versioning::Enabled).await.unwrap();
     }
 
     /// Waits until the journal knows where the link of a bucket stands, and nothing of it waits.
@@ -139,7 +139,7 @@ impl World {
     }
 
     async fn put(&self, bucket: &str) -> Version {
-        self.fra.put(bucket, "k", NewObject::default(), body("x")).await.unwrap().version
+        self.fra.operations.put(bucket, "k", NewObject::default(), body("x")).await.unwrap().version
     }
 
     /// Waits until what is shown of the link of a bucket is so.
@@ -154,7 +154,7 @@ impl World {
 
     async fn arrives(&self, bucket: &str, version: &Version) {
         wait::until("the version arrives", async || {
-            matches!(self.ams.stat(bucket, "k", version.id).await, Ok(Some(_)))
+            matches!(self.ams.reader.stat(bucket, "k", version.id).await, Ok(Some(_)))
         })
         .await;
     }
@@ -162,7 +162,7 @@ impl World {
     /// Waits until `ams` has this document.
     async fn has(&self, kind: DocumentKind, text: Option<&str>) {
         wait::until(&format!("{kind:?} is {text:?}"), async || {
-            self.ams.bucket_document("good", kind).await.unwrap().as_deref() == text
+            self.ams.buckets.bucket_document("good", kind).await.unwrap().as_deref() == text
         })
         .await;
     }
@@ -186,15 +186,15 @@ async fn every_bucket_that_does_not_fit_has_its_reason_and_stops_nothing_else() 
         "{bucket: good}, {bucket: locked}, {bucket: plain}, {bucket: gone}, {bucket: here-plain}, {bucket: absent}";
     let sends = ["good", "locked", "plain", "gone", "here-plain", "absent", "refused", "orphan"];
     let world = World::new(&sends, grants).await;
-    world.fra.create_locked_bucket("locked").await.unwrap();
-    world.ams.create_bucket("locked", Versioning::Enabled).await.unwrap();
+    world.fra.buckets.create_locked_bucket("locked").await.unwrap();
+    world.ams.buckets.create_bucket("locked", Versioning::Enabled).await.unwrap();
     for (bucket, there) in [("plain", Some(Versioning::Unversioned)), ("gone", None), ("refused", None)] {
-        world.fra.create_bucket(bucket, Versioning::Enabled).await.unwrap();
+        world.fra.buckets.create_bucket(bucket, Versioning::Enabled).await.unwrap();
         if let Some(versioning) = there {
-            world.ams.create_bucket(bucket, versioning).await.unwrap();
+            world.ams.buckets.create_bucket(bucket, versioning).await.unwrap();
         }
     }
-    world.fra.create_bucket("here-plain", Versioning::Unversioned).await.unwrap();
+    world.fra.buckets.create_bucket("here-plain", Versioning::Unversioned).await.unwrap();
     world.run();
     let held = [
         ("locked", "ObjectLockMismatch"),
@@ -223,8 +223,8 @@ async fn every_bucket_that_does_not_fit_has_its_reason_and_stops_nothing_else() 
     assert_eq!(place.state, "blocked");
     assert!(place.why.starts_with("ObjectLockMismatch: "), "{}", place.why);
     assert!(explained.not_in_force.iter().any(|p| p.contains("PeerNotFound")), "{:?}", explained.not_in_force);
-    assert_eq!(world.ams.stat("locked", "k", waiting.id).await.unwrap(), None, "nothing is sent meanwhile");
-    world.ams.set_lock("locked", BucketLock::default()).await.unwrap();
+    assert_eq!(world.ams.reader.stat("locked", "k", waiting.id).await.unwrap(), None, "nothing is sent meanwhile");
+    world.ams.buckets.set_lock("locked", BucketLock::default()).await.unwrap();
     world.arrives("locked", &waiting).await;
     world.shows("locked", "it is mended", |l| l.conditions.is_empty() && l.parked_versions == 0).await;
 }
@@ -234,12 +234,12 @@ async fn the_receiving_site_reports_a_link_that_its_own_bucket_blocks() {
     let world = World::new(&["good"], "{bucket: good}").await;
     let reported =
         || world.receiving.report().findings().into_iter().find(|finding| finding.code == Code::IncomingBlocked);
-    world.ams.set_versioning("good", Versioning::Suspended).await.unwrap();
+    world.ams.bucket_admin.set_versioning("good", Versioning::Suspended).await.unwrap();
     assert_eq!(reported(), None, "a grant that no link uses blocks nothing");
     world.run();
     world.shows("good", "both sites report it", |l| has("VersioningDisabled")(l) && reported().is_some()).await;
     assert!(reported().unwrap().message.starts_with("fra cannot replicate to local bucket good: its versioning"));
-    world.ams.set_versioning("good", Versioning::Enabled).await.unwrap();
+    world.ams.bucket_admin.set_versioning("good", Versioning::Enabled).await.unwrap();
     world.shows("good", "it runs again", |l| l.conditions.is_empty()).await;
     assert_eq!(reported(), None);
 }
@@ -248,33 +248,37 @@ async fn the_receiving_site_reports_a_link_that_its_own_bucket_blocks() {
 async fn documents_travel_where_the_rule_and_the_grant_say_so_and_the_last_writer_wins() {
     let world = World::new(&["good"], "{bucket: good, documents: Enabled}").await;
     let set = async |kind, text: Option<&str>| {
-        world.fra.set_bucket_document("good", kind, text.map(str::to_owned)).await.unwrap();
+        world.fra.buckets.set_bucket_document("good", kind, text.map(str::to_owned)).await.unwrap();
     };
     let (of_fra, of_ams) = (cors("fra"), cors("ams"));
     set(DocumentKind::Cors, Some(&of_fra)).await;
     set(DocumentKind::Policy, Some("policy of fra")).await;
     world.run();
     world.has(DocumentKind::Cors, Some(&of_fra)).await;
-    world.ams.set_bucket_document("good", DocumentKind::Cors, Some(of_ams.clone())).await.unwrap();
+    world.ams.buckets.set_bucket_document("good", DocumentKind::Cors, Some(of_ams.clone())).await.unwrap();
     set(DocumentKind::Tags, Some("team=a")).await;
     world.has(DocumentKind::Tags, Some("team=a")).await;
     world.has(DocumentKind::Cors, Some(&of_ams)).await;
     set(DocumentKind::Tags, None).await;
     world.has(DocumentKind::Tags, None).await;
-    assert_eq!(world.ams.bucket_document("good", DocumentKind::Policy).await.unwrap(), None, "policies never travel");
+    assert_eq!(
+        world.ams.buckets.bucket_document("good", DocumentKind::Policy).await.unwrap(),
+        None,
+        "policies never travel"
+    );
     world.shows("good", "nothing is refused", |l| l.state == "live" && l.conditions.is_empty()).await;
 }
 
 #[tokio::test]
 async fn documents_without_a_grant_are_refused_and_said_and_versions_go_on() {
     let world = World::new(&["good"], "{bucket: good}").await;
-    world.fra.set_bucket_document("good", DocumentKind::Cors, Some(cors("fra"))).await.unwrap();
+    world.fra.buckets.set_bucket_document("good", DocumentKind::Cors, Some(cors("fra"))).await.unwrap();
     world.run();
     let link = world.shows("good", "refused", has("DocumentsRefused")).await;
     assert!(link.conditions[0].message.contains("documents"), "{link:?}");
     let version = world.put("good").await;
     world.arrives("good", &version).await;
-    assert_eq!(world.ams.bucket_document("good", DocumentKind::Cors).await.unwrap(), None);
+    assert_eq!(world.ams.buckets.bucket_document("good", DocumentKind::Cors).await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -283,16 +287,17 @@ async fn a_document_of_no_form_is_refused_and_named_and_versions_go_on() {
     // Set beside the front door, which would have refused it.
     world
         .fra
+        .buckets
         .set_bucket_document("good", DocumentKind::Lifecycle, Some("<LifecycleConfiguration/>".into()))
         .await
         .unwrap();
-    world.fra.set_bucket_document("good", DocumentKind::Cors, Some(cors("fra"))).await.unwrap();
+    world.fra.buckets.set_bucket_document("good", DocumentKind::Cors, Some(cors("fra"))).await.unwrap();
     world.run();
     let link = world.shows("good", "refused", has("DocumentsRefused")).await;
     let message = &link.conditions[0].message;
     assert!(["lifecycle", "good", "fra", "MalformedXML"].iter().all(|word| message.contains(word)), "{message}");
     world.has(DocumentKind::Cors, Some(&cors("fra"))).await;
-    assert_eq!(world.ams.bucket_document("good", DocumentKind::Lifecycle).await.unwrap(), None);
+    assert_eq!(world.ams.buckets.bucket_document("good", DocumentKind::Lifecycle).await.unwrap(), None);
     let version = world.put("good").await;
     world.arrives("good", &version).await;
 }
@@ -306,9 +311,9 @@ async fn versions_dated_ahead_arrive_at_once_and_later_writes_there_sort_above_t
     let early = world.put("good").await;
     world.arrives("good", &early).await;
     ahead.0.store(0, Ordering::Relaxed);
-    let new = world.fra.put("good", "new", NewObject::default(), body("x")).await.unwrap().version;
+    let new = world.fra.operations.put("good", "new", NewObject::default(), body("x")).await.unwrap().version;
     assert!(dated(&new).millis() <= SystemClock.now_millis(), "the clock was set right");
-    let here = world.ams.put("good", "k", NewObject::default(), body("y")).await.unwrap().version;
+    let here = world.ams.operations.put("good", "k", NewObject::default(), body("y")).await.unwrap().version;
     assert!(dated(&here) > dated(&early));
     let late = world.put("good").await;
     world.arrives("good", &late).await;
@@ -338,21 +343,21 @@ async fn a_retention_is_not_ended_early_by_the_clock_of_another_site() {
     let (ahead, grants) = (Arc::<Ahead>::default(), "{bucket: good}, {bucket: retained, versionDeletes: Enabled}");
     let world = World::with_clock(&["retained"], grants, ahead.clone()).await;
     for store in [&world.fra, &world.ams] {
-        store.create_locked_bucket("retained").await.unwrap();
+        store.buckets.create_locked_bucket("retained").await.unwrap();
     }
     world.run();
     let version = world.put("retained").await;
     world.arrives("retained", &version).await;
     let until_millis = SystemClock.now_millis() + 8_000;
     let retention = Some(Retention { mode: RetentionMode::Compliance, until_millis });
-    world.fra.set_retention("retained", "k", Some(version.id), retention, false).await.unwrap();
+    world.fra.operations.set_retention("retained", "k", Some(version.id), retention, false, None).await.unwrap();
     ahead.0.store(100_000, Ordering::Relaxed);
-    world.fra.delete("retained", "k", Some(version.id), Conditions::default(), false).await.unwrap();
+    world.fra.operations.delete("retained", "k", Some(version.id), Conditions::default(), false).await.unwrap();
     let link = world.shows("retained", "the delete waits", |l| l.clock_ahead_versions == 1).await;
     assert_eq!(link.parked_versions, 0);
     let explained = world.replicator.explainer.explain("retained", "k", Some(version.id)).await.unwrap();
     assert_eq!(explained.versions[0].places[0].state, "clock_ahead");
-    let held = async || world.ams.stat("retained", "k", version.id).await.unwrap().unwrap();
+    let held = async || world.ams.reader.stat("retained", "k", version.id).await.unwrap().unwrap();
     assert_eq!(held().await.purged(), None);
     world.shows("retained", "it went by itself", |l| l.clock_ahead_versions == 0 && l.retry_versions == 0).await;
     assert!(held().await.purged().is_some() && SystemClock.now_millis() >= until_millis);
@@ -362,7 +367,7 @@ async fn a_retention_is_not_ended_early_by_the_clock_of_another_site() {
 async fn deletes_that_a_brake_holds_are_listed_until_they_are_released() {
     let world = World::new(&["braked"], "{bucket: braked, deletes: Enabled}").await;
     for store in [&world.fra, &world.ams] {
-        store.create_bucket("braked", Versioning::Enabled).await.unwrap();
+        store.buckets.create_bucket("braked", Versioning::Enabled).await.unwrap();
     }
     world.run();
     let version = world.put("braked").await;
@@ -370,7 +375,7 @@ async fn deletes_that_a_brake_holds_are_listed_until_they_are_released() {
     assert_eq!(world.replicator.commands.deletes(10).await, []);
     for _ in 0..5 {
         world.put("braked").await;
-        world.fra.delete("braked", "k", None, Conditions::default(), false).await.unwrap();
+        world.fra.operations.delete("braked", "k", None, Conditions::default(), false).await.unwrap();
     }
     world.shows("braked", "the brake holds", |l| l.braked_since.is_some() && l.braked_versions > 0).await;
     let held = world.replicator.commands.deletes(10).await;
@@ -394,7 +399,7 @@ async fn remade() -> (World, Version, (CancellationToken, JoinHandle<()>)) {
     world.remake("good").await;
     let held = world.put("good").await;
     // Shown once, it is behind whoever begins at the head, though a drive may log it later than the others.
-    let shown = world.fra.changes("good", None, 10).await.unwrap();
+    let shown = world.fra.feed.changes("good", None, 10).await.unwrap();
     assert_eq!(shown.events.len(), 1);
     let running = world.start_again().await;
     (world, held, running)
@@ -412,7 +417,7 @@ async fn what_a_bucket_made_again_held_is_copied_once_its_rule_changes() {
     running.await.unwrap();
     let _running = world.start_again().await;
     world.shows("good", "a restart keeps it", |l| has("BucketRecreated")(l) && l.state == "live").await;
-    assert_eq!(world.ams.stat("good", "k", held.id).await.unwrap(), None, "nobody wanted it copied");
+    assert_eq!(world.ams.reader.stat("good", "k", held.id).await.unwrap(), None, "nobody wanted it copied");
     let places =
         world.replicator.explainer.explain("good", "k", Some(held.id)).await.unwrap().versions.remove(0).places;
     assert!(places[0].state == "suspended" && places[0].why.contains("recreated"), "{places:?}");
@@ -481,7 +486,7 @@ async fn a_link_that_was_not_listening_finds_its_bucket_made_again() {
     world.replicator.commands.resume(Some("good"), None).await.unwrap();
     let next = world.put("good").await;
     world.arrives("good", &next).await;
-    assert_eq!(world.ams.stat("good", "k", held.id).await.unwrap(), None);
+    assert_eq!(world.ams.reader.stat("good", "k", held.id).await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -503,8 +508,8 @@ async fn a_rule_deleted_while_its_link_cannot_start_leaves_nothing_behind() {
     let first = world.put("good").await;
     world.arrives("good", &first).await;
     world.recorded("good").await;
-    world.fra.delete("good", "k", Some(first.id), Conditions::default(), false).await.unwrap();
-    world.fra.delete_bucket("good").await.unwrap();
+    world.fra.operations.delete("good", "k", Some(first.id), Conditions::default(), false).await.unwrap();
+    world.fra.bucket_admin.delete_bucket("good").await.unwrap();
     world.shows("good", "it cannot start", has("BucketNotFound")).await;
     assert_eq!(
         world.journal.links(None).await.unwrap().len(),
@@ -527,7 +532,7 @@ async fn consumers(world: &World) -> Vec<(String, bool)> {
 async fn the_consumers_of_rules_deleted_while_no_process_ran_are_dropped() {
     let mut world = World::new(&["good", "quiet"], "{bucket: good}, {bucket: quiet}").await;
     for store in [&world.fra, &world.ams] {
-        store.create_bucket("quiet", Versioning::Enabled).await.unwrap();
+        store.buckets.create_bucket("quiet", Versioning::Enabled).await.unwrap();
     }
     world.journal = Arc::new(SqliteJournal::open(&world.folder.of("fra").join("journal.db")).await.unwrap());
     let (stop, running) = world.start_again().await;
@@ -535,7 +540,7 @@ async fn the_consumers_of_rules_deleted_while_no_process_ran_are_dropped() {
     world.arrives("good", &first).await;
     world.recorded("good").await;
     world.shows("quiet", "it runs", |l| l.state == "live").await;
-    world.fra.register("good", "search", false).await.unwrap();
+    world.fra.feed.register("good", "search", false).await.unwrap();
     stop.cancel();
     running.await.unwrap();
     let all = [("good", true), ("good", false), ("quiet", true)].map(|(bucket, is_needed)| (bucket.into(), is_needed));

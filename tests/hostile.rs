@@ -63,7 +63,7 @@ impl World {
         certificate::make(&secrets, TRUST, &[("fra", &["127.0.0.1"]), ("ams", &["127.0.0.1"])]).unwrap();
         let (ams, fra) = (objects("ams"), objects("fra"));
         for (store, bucket) in [(&ams, BUCKETS[0]), (&ams, BUCKETS[1]), (&fra, BUCKETS[0])] {
-            store.create_bucket(bucket, Versioning::Enabled).await.unwrap();
+            store.buckets.create_bucket(bucket, Versioning::Enabled).await.unwrap();
         }
         let rules = rules(&dir.path().join("rules"));
         let journal: Arc<dyn Journal> = Arc::new(MemoryJournal::default());
@@ -110,7 +110,12 @@ impl World {
     async fn honest(&self) -> Outgoing {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let body = futures::stream::iter([Ok(Bytes::from_static(BYTES))]).boxed();
-        let written = self.fra.put(BUCKETS[0], &format!("allowed/{number}"), NewObject::default(), body).await.unwrap();
+        let written = self
+            .fra
+            .operations
+            .put(BUCKETS[0], &format!("allowed/{number}"), NewObject::default(), body)
+            .await
+            .unwrap();
         outgoing(written.version)
     }
 
@@ -126,9 +131,9 @@ impl World {
     async fn held(&self) -> usize {
         let mut all = 0;
         for bucket in BUCKETS {
-            all += self.ams.stretch(bucket, "", None, 10_000).await.unwrap().versions.len();
+            all += self.ams.packs.stretch(bucket, "", None, 10_000).await.unwrap().versions.len();
             let list = ListQuery { limit: 10_000, versions: true, ..ListQuery::default() };
-            all += self.ams.list(bucket, list).await.unwrap().entries.len();
+            all += self.ams.reader.list(bucket, list).await.unwrap().entries.len();
         }
         all
     }
@@ -280,7 +285,7 @@ async fn a_peer_reads_only_what_it_may_bring_itself() {
     let line = world.connect().await;
     let body = || futures::stream::iter([Ok(Bytes::from_static(BYTES))]).boxed();
     for (bucket, key) in [("logs", "allowed/1"), ("logs", "private/1"), ("secret", "allowed/1")] {
-        world.ams.put(bucket, key, NewObject::default(), body()).await.unwrap();
+        world.ams.operations.put(bucket, key, NewObject::default(), body()).await.unwrap();
     }
     let read = |bucket: &str, key: &str, offset| ReadRequest {
         bucket: bucket.into(),
@@ -300,7 +305,7 @@ async fn a_peer_reads_only_what_it_may_bring_itself() {
         assert!(matches!(found, ReadAnswer::Refused(_)), "{bucket}/{key}: {found:?}");
     }
     assert_eq!(line.read(read("logs", "allowed/nothing", 0)).await.unwrap(), ReadAnswer::Nothing);
-    let deleted = world.ams.delete("logs", "allowed/1", None, Default::default(), false).await.unwrap();
+    let deleted = world.ams.operations.delete("logs", "allowed/1", None, Default::default(), false).await.unwrap();
     assert!(deleted.delete_marker);
     assert_eq!(line.read(read("logs", "allowed/1", 0)).await.unwrap(), ReadAnswer::Nothing, "a marker stands on top");
     let returned = ReadRequest { version_id: Some(version.id), returns: true, ..read("logs", "allowed/1", 0) };
@@ -374,11 +379,11 @@ async fn every_document_of_no_form_is_refused_counted_named_and_not_kept() {
         let refused = bring(kind, tell(CORS)).await.unwrap_or_else(|| panic!("{lie} was taken"));
         assert!(refused.contains(BUCKETS[0]), "{lie}: {refused}");
         assert_eq!(world.refused("document"), before + 1, "{lie} is counted");
-        assert_eq!(world.ams.bucket_documents(BUCKETS[0]).await.unwrap(), [], "{lie} was kept");
+        assert_eq!(world.ams.buckets.bucket_documents(BUCKETS[0]).await.unwrap(), [], "{lie} was kept");
         assert_eq!(line.push(world.honest().await).await.unwrap(), Ack::Applied, "the truth after {lie}");
     }
     assert_eq!(bring(DocumentKind::Cors, CORS.into()).await, None);
-    assert_eq!(world.ams.bucket_document(BUCKETS[0], DocumentKind::Cors).await.unwrap().as_deref(), Some(CORS));
+    assert_eq!(world.ams.buckets.bucket_document(BUCKETS[0], DocumentKind::Cors).await.unwrap().as_deref(), Some(CORS));
 }
 
 #[tokio::test]

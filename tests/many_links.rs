@@ -50,8 +50,8 @@ impl Sites {
         let port = listener.local_addr().unwrap().port();
         grant(&folder, port, BUCKETS);
         for name in (0..BUCKETS).map(bucket) {
-            fra.create_bucket(&name, Versioning::Enabled).await.unwrap();
-            ams.create_bucket(&name, Versioning::Enabled).await.unwrap();
+            fra.buckets.create_bucket(&name, Versioning::Enabled).await.unwrap();
+            ams.buckets.create_bucket(&name, Versioning::Enabled).await.unwrap();
             let spec = "  siteRef: {name: fra}\n  destinations: [{peer: ams}]\n  replicate: {bucketDocuments: Enabled}";
             folder.write(
                 "fra",
@@ -82,7 +82,7 @@ impl Sites {
     }
 
     async fn put(&self, number: usize, key: &str) {
-        self.fra.put(&bucket(number), key, NewObject::default(), body("bytes")).await.unwrap();
+        self.fra.operations.put(&bucket(number), key, NewObject::default(), body("bytes")).await.unwrap();
     }
 
     /// Writes to every bucket, and waits until the peer has it all.
@@ -92,7 +92,7 @@ impl Sites {
         }
         within(PROMPTLY, async || {
             for name in (0..BUCKETS).map(bucket) {
-                ensure!(self.ams.versions(&name, key).await?.len() == 1, "{name} lacks {key}");
+                ensure!(self.ams.reader.versions(&name, key).await?.len() == 1, "{name} lacks {key}");
             }
             Ok(())
         })
@@ -150,7 +150,7 @@ async fn sleeping_links_send_and_count_every_write_and_notice_lost_drives() {
     link_becomes(&fra, 7, |link| link.lag_seconds > Some(2.0)).await;
     fra.commands.resume(None, Some("ams")).await.unwrap();
     asleep(&fra).await;
-    assert_eq!(sites.ams.versions(&bucket(7), "held-3").await.unwrap().len(), 1);
+    assert_eq!(sites.ams.reader.versions(&bucket(7), "held-3").await.unwrap().len(), 1);
 }
 
 #[tokio::test]
@@ -160,18 +160,21 @@ async fn sleeping_links_notice_changed_buckets_and_grants_at_both_sites() {
     let (fra, _running) = sites.start("one", Arc::new(MemoryJournal::default())).await;
     // The peer's first answer makes every link check again, so only the second round depends on its list.
     for first in [20, 30] {
-        sites.ams.set_versioning(&bucket(first), Versioning::Suspended).await.unwrap();
-        sites.ams.delete_bucket(&bucket(first + 1)).await.unwrap();
-        sites.fra.delete_bucket(&bucket(first + 2)).await.unwrap();
-        sites.fra.set_bucket_document(&bucket(first + 3), DocumentKind::Tags, None).await.unwrap();
+        sites.ams.bucket_admin.set_versioning(&bucket(first), Versioning::Suspended).await.unwrap();
+        sites.ams.bucket_admin.delete_bucket(&bucket(first + 1)).await.unwrap();
+        sites.fra.bucket_admin.delete_bucket(&bucket(first + 2)).await.unwrap();
+        sites.fra.buckets.set_bucket_document(&bucket(first + 3), DocumentKind::Tags, None).await.unwrap();
         link_becomes(&fra, first, |link| has(link, "VersioningDisabled")).await;
         link_becomes(&fra, first + 1, |link| has(link, "BucketNotFound")).await;
         link_becomes(&fra, first + 2, |link| has(link, "BucketNotFound")).await;
-        within(PROMPTLY, async || sites.ams.bucket_documents(&bucket(first + 3)).await?.pop().context("no tags")).await;
+        within(PROMPTLY, async || {
+            sites.ams.buckets.bucket_documents(&bucket(first + 3)).await?.pop().context("no tags")
+        })
+        .await;
 
-        sites.ams.set_versioning(&bucket(first), Versioning::Enabled).await.unwrap();
-        sites.ams.create_bucket(&bucket(first + 1), Versioning::Enabled).await.unwrap();
-        sites.fra.create_bucket(&bucket(first + 2), Versioning::Enabled).await.unwrap();
+        sites.ams.bucket_admin.set_versioning(&bucket(first), Versioning::Enabled).await.unwrap();
+        sites.ams.buckets.create_bucket(&bucket(first + 1), Versioning::Enabled).await.unwrap();
+        sites.fra.buckets.create_bucket(&bucket(first + 2), Versioning::Enabled).await.unwrap();
         asleep(&fra).await;
     }
     sites.replicate_everywhere("after").await;
@@ -202,7 +205,7 @@ async fn two_replicators_share_sleeping_links_and_count_each_other_s_backlog() {
     let is_at_one = |link: &LinkReport| link.state == "standby";
     let held = two.report().links.into_iter().find(is_at_one).unwrap().bucket;
     one.commands.suspend(Some(&held), None).await.unwrap();
-    sites.fra.put(&held, "held", NewObject::default(), body("bytes")).await.unwrap();
+    sites.fra.operations.put(&held, "held", NewObject::default(), body("bytes")).await.unwrap();
     assert_eq!(backlog().await, Some(1));
     one.commands.resume(Some(&held), None).await.unwrap();
 

@@ -121,7 +121,10 @@ impl World {
         );
         for bucket in BUCKETS {
             for n in 0..before {
-                fra.put(bucket, &format!("before-{n}"), NewObject::default(), body(Bytes::from("old"))).await.unwrap();
+                fra.operations
+                    .put(bucket, &format!("before-{n}"), NewObject::default(), body(Bytes::from("old")))
+                    .await
+                    .unwrap();
             }
             let rule = format!(
                 "  siteRef: {{name: fra}}\n  bucket: {bucket}\n  destinations: [{{peer: ams}}]\n  replicate: {replicate}"
@@ -151,6 +154,7 @@ impl World {
             for bucket in BUCKETS {
                 let bytes = Bytes::from(format!("object {} of {bucket}", self.written));
                 self.fra
+                    .operations
                     .put(bucket, &format!("k{:05}", self.written), NewObject::default(), body(bytes))
                     .await
                     .unwrap();
@@ -164,6 +168,7 @@ impl World {
         for bucket in BUCKETS {
             let page = self
                 .ams
+                .reader
                 .list(bucket, ListQuery { limit: 10_000, versions: true, ..ListQuery::default() })
                 .await
                 .unwrap();
@@ -300,7 +305,7 @@ async fn the_link_of_another_replicator_counts_as_running_only_while_it_runs_the
     let other = || one.replicator.report().links.into_iter().find(|link| link.state == "standby");
     until(&mut world, "the other's link runs", || other().is_some_and(|link| link.is_running())).await;
     for bucket in BUCKETS {
-        world.ams.set_versioning(bucket, Versioning::Suspended).await.unwrap();
+        world.ams.bucket_admin.set_versioning(bucket, Versioning::Suspended).await.unwrap();
     }
     let is_blocked = || other().is_some_and(|link| link.runs_at_owner == Some(false) && !link.is_running());
     until(&mut world, "it is blocked while its peer is up", || is_blocked() && one.replicator.report().peers[0].is_up)

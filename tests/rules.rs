@@ -184,17 +184,21 @@ impl World {
     }
 
     async fn put(&self, key: &str) {
-        self.fra.put(LOGS, key, NewObject::default(), body(format!("bytes of {key}"))).await.unwrap();
+        self.fra.operations.put(LOGS, key, NewObject::default(), body(format!("bytes of {key}"))).await.unwrap();
     }
 
     async fn delete(&self, key: &str) {
-        self.fra.delete(LOGS, key, None, Default::default(), false).await.unwrap();
+        self.fra.operations.delete(LOGS, key, None, Default::default(), false).await.unwrap();
     }
 
     /// Keys in a bucket of `ams`.
     async fn arrived(&self, bucket: &str) -> Vec<String> {
-        let page =
-            self.ams.list(bucket, ListQuery { limit: 1_000, versions: true, ..ListQuery::default() }).await.unwrap();
+        let page = self
+            .ams
+            .reader
+            .list(bucket, ListQuery { limit: 1_000, versions: true, ..ListQuery::default() })
+            .await
+            .unwrap();
         page.entries.into_iter().map(|e| e.version.key.clone()).collect()
     }
     async fn arrive(&self, bucket: &str, keys: &[&str]) {
@@ -206,12 +210,12 @@ impl World {
     async fn behind(&self) -> Option<u64> {
         let links = self.journal.links(None).await.unwrap();
         let [(_, checkpoint)] = &links[..] else { return None };
-        Some(self.fra.backlog(LOGS, checkpoint.cursor.as_ref(), &Interest::default()).await.unwrap().versions)
+        Some(self.fra.feed.backlog(LOGS, checkpoint.cursor.as_ref(), &Interest::default()).await.unwrap().versions)
     }
 
     /// Returns the number of versions that the store retains for its links.
     async fn retained(&self) -> u64 {
-        self.fra.consumers().await.unwrap().iter().map(|consumer| consumer.waits.versions).sum()
+        self.fra.feed.consumer_usage().await.unwrap().iter().map(|consumer| consumer.waits.versions).sum()
     }
 }
 
@@ -298,9 +302,9 @@ async fn a_rule_that_is_gone_is_forgotten_and_begins_anew() {
     std::fs::remove_file(world.folder.of("fra").join("rule.yaml")).unwrap();
     world.read_again(&mut life);
     until("its place is gone", async || world.journal.links(None).await.unwrap().is_empty()).await;
-    let suspended = async || world.fra.set_versioning(LOGS, Versioning::Suspended).await.is_ok();
+    let suspended = async || world.fra.bucket_admin.set_versioning(LOGS, Versioning::Suspended).await.is_ok();
     until("the store keeps nothing for it", suspended).await;
-    world.fra.set_versioning(LOGS, Versioning::Enabled).await.unwrap();
+    world.fra.bucket_admin.set_versioning(LOGS, Versioning::Enabled).await.unwrap();
     world.put("b").await;
     world.write_rule("  destinations: [{peer: ams}]");
     world.read_again(&mut life);
@@ -428,6 +432,6 @@ async fn the_brake_does_not_count_markers_that_hide_nothing_but_holds_them() {
     world.delete("b").await;
     world.delete("b").await;
     life.is_braked(LOGS, 2).await;
-    assert!(world.ams.open(LOGS, "b", None).await.is_ok());
+    assert!(world.ams.reader.open(LOGS, "b", None).await.is_ok());
     life.end().await;
 }

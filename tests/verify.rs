@@ -1,4 +1,5 @@
 //! Tests `isthmus rule verify` with two replicators, real TLS and a change feed that drops changes.
+mod contents;
 mod verdicts;
 
 use crate::wait;
@@ -13,7 +14,6 @@ use isthmus_journal::Journal;
 use isthmus_journal::memory::MemoryJournal;
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
-use isthmus_report::job::JobRequest;
 use isthmus_report::{LinkReport, LinkVerify, VerifyReport};
 use isthmus_rule::Resources;
 use std::collections::BTreeMap;
@@ -22,14 +22,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_drive::Drive;
-use storage_drive::interface::DriveRequests;
 use storage_drive::memory::{MemoryBay, MemoryDrive};
-use storage_model::record::BucketId;
 use storage_model::version::guard::{Retention, RetentionMode};
 use storage_model::version::{Origin, Version, VersionId};
 use storage_object::{Conditions, Healer, NewObject, Objects, Versioning};
 use test_support::pair;
-use test_support::pair::{Folder, body, document, job, objects_over};
+use test_support::pair::{Folder, body, document, objects_over};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -177,10 +175,10 @@ impl World {
         let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
         let fra = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("fra"));
         let (healer, ams) = (Healer::new(fra.clone(), slots, 0), objects_over("ams", &ams_drives));
-        fra.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
-        ams.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
+        fra.buckets.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
+        ams.buckets.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
         for key in &setup.before {
-            fra.put(BUCKET, key, NewObject::default(), body_of(key)).await.unwrap();
+            fra.operations.put(BUCKET, key, NewObject::default(), body_of(key)).await.unwrap();
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (inbound, forward) =
@@ -228,7 +226,7 @@ impl World {
     }
 
     async fn put(&self, key: &str) -> Version {
-        self.fra.put(BUCKET, key, NewObject::default(), body_of(key)).await.unwrap().version
+        self.fra.operations.put(BUCKET, key, NewObject::default(), body_of(key)).await.unwrap().version
     }
 
     /// Waits until what is shown of the link is so.
@@ -258,7 +256,7 @@ impl World {
     /// Waits until `ams` holds the version as `fra` does.
     async fn arrives(&self, version: &Version) {
         wait::until("the version arrives", async || {
-            self.ams.stat(BUCKET, &version.key, version.id).await.unwrap().is_some()
+            self.ams.reader.stat(BUCKET, &version.key, version.id).await.unwrap().is_some()
         })
         .await;
     }
@@ -292,63 +290,10 @@ impl World {
     }
 
     async fn same_state(&self, version: &Version) -> bool {
-        let here = self.fra.stat(BUCKET, &version.key, version.id).await.unwrap().unwrap();
-        let there = self.ams.stat(BUCKET, &version.key, version.id).await.unwrap();
+        let here = self.fra.reader.stat(BUCKET, &version.key, version.id).await.unwrap().unwrap();
+        let there = self.ams.reader.stat(BUCKET, &version.key, version.id).await.unwrap();
         there.is_some_and(|there| there.tags == here.tags && there.purges == here.purges)
     }
-}
-
-/// Damages the shards of a version on all drives but one: fewer are left than its bytes need.
-async fn damage(drives: &[Arc<MemoryDrive>], bucket: &str, version: &Version) {
-    let bucket = BucketId(bucket.parse().unwrap());
-    for drive in &drives[1..] {
-        let view = drive.read_key(bucket, &version.key).await.unwrap();
-        let record = view.records.iter().find(|record| record.id() == version.id).expect("the drive has the record");
-        assert!(record.blobs.iter().all(|blob| drive.corrupt_shard(blob.id)), "the drive has its shard");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
-async fn bytes_lost_under_a_whole_record_are_found_by_content_alone() {
-    let world = World::with(Setup::default()).await;
-    let mut versions = Vec::new();
-    for n in 0..20 {
-        versions.push(world.put(&format!("k/{n:02}")).await);
-    }
-    versions.push(world.put("k/20").await);
-    world.fra.delete(BUCKET, "k/03", None, Conditions::default(), false).await.unwrap();
-    let large = body(vec![7u8; 40 << 20]);
-    versions.push(world.fra.put(BUCKET, "k/large", NewObject::default(), large).await.unwrap().version);
-    for version in &versions {
-        world.arrives(version).await;
-    }
-    world.verify_settled().await;
-    let asked = |content, repair| JobRequest { rule: "to-ams".into(), content, repair, ..JobRequest::default() };
-    let found = job(&world.replicator, "before", asked(true, false)).await;
-    assert_eq!((found.verdict.as_str(), found.contents), ("equal", 22), "a marker has no bytes: {found:?}");
-    assert!(found.content_bytes > 40 << 20 && found.wire_bytes < 64 << 10, "hashes cross, not bytes: {found:?}");
-
-    let id = world.ams.bucket_info(BUCKET).await.unwrap().id;
-    damage(&world.ams_drives, &id, &versions[7]).await;
-    damage(&world.ams_drives, &id, &versions[21]).await;
-    let found = job(&world.replicator, "records", asked(false, false)).await;
-    assert_eq!(found.verdict, "equal", "the records are whole: {found:?}");
-    let found = job(&world.replicator, "bytes", asked(true, false)).await;
-    assert_eq!((found.verdict.as_str(), found.unlike), ("different", 2), "{found:?}");
-    let named: Vec<_> = found.samples.iter().map(|s| s.key.as_str()).collect();
-    assert_eq!(named, ["k/07", "k/large"]);
-    let why = found.samples[0].reason.as_deref().unwrap();
-    assert!(why.contains("unreadable at the peer") && why.contains("upload the object again"), "{why}");
-    // A store takes the bytes of a version once: what was found stands, and is said.
-    let found = job(&world.replicator, "repair", asked(true, true)).await;
-    assert_eq!((found.verdict.as_str(), found.unlike, found.repaired), ("different", 2, 0), "{found:?}");
-
-    // The job's own limit goes for what is read: another 40 MiB of 20 MiB a second.
-    let began = tokio::time::Instant::now();
-    let part = JobRequest { prefix: "k/large".into(), bytes_per_second: Some(20 << 20), ..asked(true, false) };
-    job(&world.replicator, "slow", part).await;
-    assert!(began.elapsed() > Duration::from_millis(1_000), "{:?}", began.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -366,8 +311,8 @@ async fn what_a_feed_lost_is_found_and_repaired() {
 
     let lost = [world.put("lost/1").await, world.put("lost/2").await, world.put("lost/3").await];
     let tags = BTreeMap::from([("class".to_string(), "gold".to_string())]);
-    world.fra.set_tags(BUCKET, "kept/07", None, tags).await.unwrap();
-    world.fra.delete(BUCKET, "kept/23", Some(kept[23].id), Conditions::default(), false).await.unwrap();
+    world.fra.operations.set_tags(BUCKET, "kept/07", None, tags, None).await.unwrap();
+    world.fra.operations.delete(BUCKET, "kept/23", Some(kept[23].id), Conditions::default(), false).await.unwrap();
     let found = world.verify_settled().await;
     let counts = (found.verdict.as_str(), found.missing_there, found.unlike, found.missing_here, found.pending);
     assert_eq!(counts, ("different", 3, 2, 0, 0), "{found:?}");
@@ -394,8 +339,8 @@ async fn an_object_that_the_peer_deleted_is_a_difference_but_one_in_flight_is_no
     let version = world.put("shared").await;
     world.arrives(&version).await;
     let body = body("born there");
-    world.ams.put(BUCKET, "elsewhere", NewObject::default(), body).await.unwrap();
-    world.ams.delete(BUCKET, "shared", Some(version.id), Conditions::default(), false).await.unwrap();
+    world.ams.operations.put(BUCKET, "elsewhere", NewObject::default(), body).await.unwrap();
+    world.ams.operations.delete(BUCKET, "shared", Some(version.id), Conditions::default(), false).await.unwrap();
     let found = world.verify(true).await;
     assert_eq!((found.verdict.as_str(), found.repaired), ("different", 0), "{found:?}");
     assert_eq!((found.differences(), found.samples[0].key.as_str()), (1, "shared"), "{found:?}");
@@ -413,13 +358,13 @@ async fn keep_writing(fra: Objects, stop: CancellationToken, rounds: tokio::sync
     let mut round = 0u64;
     while !stop.is_cancelled() {
         let key = format!("busy/{}", round % 7);
-        let version = fra.put(BUCKET, &key, NewObject::default(), body_of(&key)).await.unwrap().version;
+        let version = fra.operations.put(BUCKET, &key, NewObject::default(), body_of(&key)).await.unwrap().version;
         for class in ["gold", "silver", "lead"] {
             let tags = BTreeMap::from([("class".to_string(), format!("{class} {round}"))]);
-            fra.set_tags(BUCKET, &key, Some(version.id), tags).await.unwrap();
+            fra.operations.set_tags(BUCKET, &key, Some(version.id), tags, None).await.unwrap();
         }
         if round.is_multiple_of(3) {
-            fra.delete(BUCKET, &key, Some(version.id), Conditions::default(), false).await.unwrap();
+            fra.operations.delete(BUCKET, &key, Some(version.id), Conditions::default(), false).await.unwrap();
         }
         round += 1;
         rounds.send_replace(round);
@@ -457,10 +402,10 @@ async fn objects_that_a_rule_skips_as_too_old_are_differences_that_a_plain_repai
         assert_eq!((found.verdict.as_str(), found.differences(), found.repaired), ("different", 3, 0), "{found:?}");
         assert!(found.samples[0].reason.as_ref().unwrap().ends_with("rule verify to-ams --repair --existing"));
     }
-    assert!(world.ams.versions(BUCKET, "old/1").await.unwrap().is_empty());
+    assert!(world.ams.reader.versions(BUCKET, "old/1").await.unwrap().is_empty());
     let tags = BTreeMap::from([("class".to_string(), "gold".to_string())]);
-    world.fra.set_tags(BUCKET, "old/2", None, tags).await.unwrap();
-    let old = world.fra.versions(BUCKET, "old/2").await.unwrap().remove(0);
+    world.fra.operations.set_tags(BUCKET, "old/2", None, tags, None).await.unwrap();
+    let old = world.fra.reader.versions(BUCKET, "old/2").await.unwrap().remove(0);
     world.becomes_equal(&old).await;
     let settled = world.verify_settled().await;
     assert_eq!((settled.differences(), settled.questions), (2, 1), "{settled:?}");
@@ -470,10 +415,10 @@ async fn objects_that_a_rule_skips_as_too_old_are_differences_that_a_plain_repai
 async fn a_compliance_date_set_on_what_is_older_than_the_rule_is_compared_where_the_peer_holds_it() {
     let before = vec!["lost/1", "lost/2"];
     let world = World::with(Setup { leaves_existing: true, loses: true, before, ..Setup::default() }).await;
-    world.ams.set_lock(BUCKET, Default::default()).await.unwrap();
-    world.fra.set_lock(BUCKET, Default::default()).await.unwrap();
+    world.ams.buckets.set_lock(BUCKET, Default::default()).await.unwrap();
+    world.fra.buckets.set_lock(BUCKET, Default::default()).await.unwrap();
     world.shows("the buckets fit", |link| link.state == "live").await;
-    let old = world.fra.versions(BUCKET, "lost/1").await.unwrap().remove(0);
+    let old = world.fra.reader.versions(BUCKET, "lost/1").await.unwrap().remove(0);
     let ams = BundledStore(world.ams.clone());
     ams.apply_version(BUCKET, old.clone(), Some(body_of("lost/1")), None).await.unwrap();
     let place = async |key| {
@@ -486,13 +431,13 @@ async fn a_compliance_date_set_on_what_is_older_than_the_rule_is_compared_where_
     assert_eq!((left.state.as_str(), left.why.contains("older than the rule")), ("not_in_scope", true), "{left:?}");
     assert_eq!(place("lost/1").await.state, "there");
     let retention = Some(Retention { mode: RetentionMode::Compliance, until_millis: 9_000_000_000_000 });
-    world.fra.set_retention(BUCKET, "lost/1", None, retention, false).await.unwrap();
+    world.fra.operations.set_retention(BUCKET, "lost/1", None, retention, false, None).await.unwrap();
     let found = world.verify_settled().await;
     assert_eq!((found.verdict.as_str(), found.unlike, found.differences()), ("different", 1, 1), "{found:?}");
     let missed = place("lost/1").await;
     assert!(missed.state != "there" && missed.why.contains("the peer has an older state"), "{missed:?}");
     assert_eq!(world.verify(true).await.repaired, 1);
-    let there = world.ams.stat(BUCKET, "lost/1", old.id).await.unwrap().expect("it is there");
+    let there = world.ams.reader.stat(BUCKET, "lost/1", old.id).await.unwrap().expect("it is there");
     assert_eq!(there.guards().retention(), retention);
     assert_eq!(place("lost/1").await.state, "there");
 }
@@ -508,7 +453,7 @@ async fn a_lost_place_in_the_feed_costs_what_differs_and_no_more() {
         world.arrives(version).await;
     }
     let lost = [world.put("lost/1").await, world.put("lost/2").await];
-    world.fra.delete(BUCKET, "kept/23", Some(kept[23].id), Conditions::default(), false).await.unwrap();
+    world.fra.operations.delete(BUCKET, "kept/23", Some(kept[23].id), Conditions::default(), false).await.unwrap();
     world.store.has_expired.store(true, Ordering::Relaxed);
     // It ends the wait for changes.
     let live = world.put("wakes the reader").await;
@@ -594,13 +539,18 @@ async fn the_slow_proof_finds_counts_and_repairs_and_says_when_all_was_there() {
     let purged = world.put("kept/00").await;
     world.arrives(&purged).await;
     world.store.loses.store(false, Ordering::Relaxed);
-    world.fra.delete(BUCKET, "kept/00", Some(purged.id), Conditions::default(), false).await.unwrap();
+    world.fra.operations.delete(BUCKET, "kept/00", Some(purged.id), Conditions::default(), false).await.unwrap();
     let counts = |link: &LinkReport| {
         link.proof.as_ref().is_some_and(|p| (p.tombstones, p.unacked_tombstones) == (Some(1), Some(0)))
     };
     let shown = world.shows("the tombstone is counted and acked", counts).await.proof.unwrap();
-    let at =
-        world.fra.stat(BUCKET, "kept/00", purged.id).await.unwrap().and_then(|v| v.purged().map(|p| p.hlc.millis()));
+    let at = world
+        .fra
+        .reader
+        .stat(BUCKET, "kept/00", purged.id)
+        .await
+        .unwrap()
+        .and_then(|v| v.purged().map(|p| p.hlc.millis()));
     assert!(at.is_some() && shown.oldest_tombstone_at == at, "{shown:?}");
     assert_eq!(world.counted("isthmus_link_tombstones{", "to-ams"), 1);
     assert_eq!(world.counted("isthmus_link_tombstones_unacked", "to-ams"), 0);
@@ -651,15 +601,18 @@ async fn a_repair_sends_nothing_on_a_link_that_is_held_and_says_why() {
     let found = world.verify(true).await;
     assert!(found.repaired == 0 && found.held.as_ref().is_some_and(|why| why.contains("suspended")), "{found:?}");
     world.replicator.commands.resume(Some("to-ams"), None).await.unwrap();
-    world.fra.set_lock(BUCKET, Default::default()).await.unwrap();
+    world.fra.buckets.set_lock(BUCKET, Default::default()).await.unwrap();
     world.shows("the buckets do not fit", |link| link.blocked_reason.is_some()).await;
     let found = world.verify(true).await;
     let is_said = found.held.as_ref().is_some_and(|why| why.contains("ObjectLockMismatch"));
     assert!(found.repaired == 0 && is_said, "{found:?}");
     let why = found.samples.iter().find_map(|sample| sample.reason.as_deref());
     assert!(why.is_none_or(|why| why.contains("ObjectLockMismatch")), "{found:?}");
-    assert!(world.ams.stat(BUCKET, "lost/1", lost.id).await.unwrap().is_none(), "it was sent on a link that is held");
-    world.ams.set_lock(BUCKET, Default::default()).await.unwrap();
+    assert!(
+        world.ams.reader.stat(BUCKET, "lost/1", lost.id).await.unwrap().is_none(),
+        "it was sent on a link that is held"
+    );
+    world.ams.buckets.set_lock(BUCKET, Default::default()).await.unwrap();
     world.shows("the buckets fit", |link| link.state == "live").await;
     let found = world.verify(true).await;
     assert_eq!((found.verdict.as_str(), found.repaired, &found.held), ("repaired", 1, &None), "{found:?}");
@@ -676,7 +629,9 @@ async fn a_peer_that_was_dropped_and_comes_back_learns_of_deletes_whose_tombston
     let (told, missed) = (world.put("told").await, world.put("missed").await);
     world.arrives(&missed).await;
     let fra = world.fra.clone();
-    let purge = async |v: &Version| fra.delete(BUCKET, &v.key, Some(v.id), Conditions::default(), false).await.unwrap();
+    let purge = async |v: &Version| {
+        fra.operations.delete(BUCKET, &v.key, Some(v.id), Conditions::default(), false).await.unwrap()
+    };
     let pack = async |healer: &Healer| {
         let packed = async {
             while healer.forget_after(Duration::ZERO, Duration::ZERO).await.unwrap() == 0 {
@@ -692,7 +647,7 @@ async fn a_peer_that_was_dropped_and_comes_back_learns_of_deletes_whose_tombston
     assert_eq!(world.verify_settled().await.verdict, "equal");
 
     world.stop().await;
-    fra.deregister(BUCKET, &fra.consumers().await.unwrap()[0].name).await.unwrap();
+    fra.feed.deregister(BUCKET, &fra.feed.consumer_usage().await.unwrap()[0].name).await.unwrap();
     purge(&missed).await;
     let new = world.put("new").await;
     pack(&world.healer).await;

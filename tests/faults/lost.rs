@@ -161,8 +161,8 @@ async fn a_store_in_the_same_process_serves_ranges_of_sse_c_versions_as_cipherte
     let store = BundledStore(test_support::pair::objects_with("fra", &[BUCKET]).await);
     let expect = BodyClaims { customer_key: Some(CustomerKey::new([7; 32])), ..BodyClaims::default() };
     let new = NewObject { expect, ..NewObject::default() };
-    let id = store.0.put(BUCKET, "k", new, test_support::pair::body("secret")).await.unwrap().version.id;
-    let (size, whole) = store.0.version_bytes(BUCKET, "k", id).await.unwrap();
+    let id = store.0.operations.put(BUCKET, "k", new, test_support::pair::body("secret")).await.unwrap().version.id;
+    let (size, whole) = store.0.reader.version_bytes(BUCKET, "k", id).await.unwrap();
     let range = store.read_range(BUCKET, "k", id, 2..size).await.unwrap();
     let [whole, range] = [whole.try_collect::<Vec<_>>().await.unwrap(), range.try_collect().await.unwrap()];
     assert_eq!(range.concat(), whole.concat()[2..]);

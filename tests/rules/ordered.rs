@@ -29,16 +29,16 @@ impl World {
     }
 
     async fn put_bytes(&self, key: &str, bytes: usize) -> VersionId {
-        self.fra.put(LOGS, key, NewObject::default(), body(vec![7; bytes])).await.unwrap().version.id
+        self.fra.operations.put(LOGS, key, NewObject::default(), body(vec![7; bytes])).await.unwrap().version.id
     }
 
     async fn purge(&self, key: &str, id: VersionId) {
-        self.fra.delete(LOGS, key, Some(id), Default::default(), false).await.unwrap();
+        self.fra.operations.delete(LOGS, key, Some(id), Default::default(), false).await.unwrap();
     }
 
     async fn shows(&self, keys: &[&str]) {
         until(&format!("the peer shows {keys:?}"), async || {
-            let page = self.ams.list(LOGS, ListQuery { limit: 1_000, ..ListQuery::default() }).await.unwrap();
+            let page = self.ams.reader.list(LOGS, ListQuery { limit: 1_000, ..ListQuery::default() }).await.unwrap();
             page.entries.iter().map(|entry| entry.version.key.as_str()).eq(keys.iter().copied())
         })
         .await;
@@ -73,14 +73,14 @@ async fn a_commit_appears_with_its_data_although_that_was_tagged_and_purged_sinc
         let data = world.put_bytes("data", bytes).await;
         world.put("commit").await;
         world.put("gap").await;
-        world.fra.set_tags(LOGS, "data", None, [("old".into(), "yes".into())].into()).await.unwrap();
+        world.fra.operations.set_tags(LOGS, "data", None, [("old".into(), "yes".into())].into(), None).await.unwrap();
         world.delete("commit").await;
         world.purge("data", data).await;
 
         let life = world.start().await;
         life.is_stalled(4).await;
         world.shows(&["commit", "data"]).await;
-        let read = world.ams.version_range(LOGS, "data", data, 0..bytes as u64).await.unwrap();
+        let read = world.ams.reader.version_range(LOGS, "data", data, 0..bytes as u64).await.unwrap();
         assert!(read.try_collect::<Vec<_>>().await.unwrap().concat() == vec![7; bytes]);
         let replica = life.replicator.report().consistency.remove(0);
         assert_eq!((replica.state, replica.is_serial), (ReplicaState::Consistent, !stages));
@@ -96,7 +96,7 @@ async fn an_object_that_was_erased_in_a_backlog_stays_hidden() {
     world.block(&life, "gap").await;
     world.put("gap").await;
     let data = world.put_bytes("erased", 10).await;
-    let marker = world.fra.delete(LOGS, "erased", None, Default::default(), false).await.unwrap();
+    let marker = world.fra.operations.delete(LOGS, "erased", None, Default::default(), false).await.unwrap();
     world.purge("erased", data).await;
     world.purge("erased", marker.version_id.unwrap()).await;
     world.put("last").await;
@@ -148,7 +148,7 @@ async fn neither_a_repair_nor_a_synchronous_write_gets_past_a_gap() {
 
     world.write_ordered("synchronous: {peers: One, timeout: 1s, onTimeout: Fail}");
     world.read_again(&mut life);
-    let write = async || world.fra.put(LOGS, "waits", NewObject::default(), body("bytes")).await;
+    let write = async || world.fra.operations.put(LOGS, "waits", NewObject::default(), body("bytes")).await;
     until("a write that is only staged is not confirmed", async || {
         let staged = world.gate.heard.load(SeqCst);
         write().await.is_err() && world.gate.heard.load(SeqCst) > staged
@@ -171,8 +171,8 @@ async fn a_write_that_continues_after_its_timeout_is_pending_until_it_is_publish
     world.put("staged").await;
     life.is_stalled(2).await;
     until("the write is staged", async || world.gate.heard.load(SeqCst) > 0).await;
-    let opened = world.fra.open(LOGS, "staged", None).await.unwrap();
-    let status = async || world.fra.replication_status(LOGS, &opened).await.map(|it| it.name());
+    let opened = world.fra.reader.open(LOGS, "staged", None).await.unwrap();
+    let status = async || world.fra.reader.replication_status(LOGS, &opened).await.map(|it| it.name());
     until("it is pending", async || status().await == Some("PENDING")).await;
     assert!(world.arrived(LOGS).await.is_empty());
     world.block(&life, "").await;

@@ -27,12 +27,12 @@ async fn run(replicator: &Arc<Replicator>, neighbours: &Neighbours) -> DropGuard
 
 fn neighbours_of(store: &Objects) -> Arc<Neighbours> {
     let neighbours = Arc::new(Neighbours::default());
-    store.set_neighbour(neighbours.clone());
+    store.reader.set_neighbour(neighbours.clone());
     neighbours
 }
 
 async fn read_absent_key(store: &Objects, bucket: &str) -> Error {
-    store.open_anywhere(bucket, "absent", None).await.map(drop).expect_err("nobody has written the key")
+    store.reader.open_anywhere(bucket, "absent", None).await.map(drop).expect_err("nobody has written the key")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -44,12 +44,12 @@ async fn before_its_check_for_data_loss_a_site_is_not_healthy_and_calls_no_key_m
     let is_starting = || replicator.report().findings().iter().any(|finding| finding.code == Code::Starting);
 
     assert!(is_starting(), "{:?}", replicator.report().findings());
-    assert!(world.fra.is_incomplete());
+    assert!(world.fra.reader.is_incomplete());
     assert!(matches!(read_absent_key(&world.fra, LOGS).await, Error::Incomplete));
 
     let _running = run(&replicator, &neighbours).await;
     assert!(!is_starting());
-    assert!(!world.fra.is_incomplete());
+    assert!(!world.fra.reader.is_incomplete());
     assert!(matches!(read_absent_key(&world.fra, LOGS).await, Error::NoSuchKey));
 }
 
@@ -60,7 +60,7 @@ async fn read_after_loss(world: &World) -> Error {
     let replicator = replicator(&world.folder, "fra", &store, Arc::default(), rules.subscribe()).await;
     let (published, written) = watch::channel(rules.borrow().clone().into());
     let _never_run = SiteSync::new("fra".into(), written, published, replicator.members.clone());
-    replicator.store_ended_at(store.end());
+    replicator.store_ended_at(store.feed.end());
     replicator.declare_loss(DeclaredLoss::Drives);
 
     let _running = run(&replicator, &neighbours_of(&store)).await;

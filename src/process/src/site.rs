@@ -105,7 +105,7 @@ async fn serve(
     let replication = replication.taking_commands(Arc::new(node.relay())).after_loss(loss);
     let bundled = Arc::new(BundledStore(node.objects()));
     let neighbours = Arc::new(Neighbours::default());
-    bundled.0.set_neighbour(neighbours.clone());
+    bundled.0.reader.set_neighbour(neighbours.clone());
     let store = tasks.spawn(node.run(store_stop.clone()));
 
     // Intake and links stop first, then the store below them. Whatever has not ended by the deadline is reported and

@@ -6,7 +6,6 @@ macro_rules! shared {
 }
 
 mod journal_store;
-mod net;
 pub(super) mod recovery_window;
 mod tasks;
 pub(super) mod term;
