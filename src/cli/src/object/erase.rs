@@ -226,7 +226,7 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
                 .or_insert_with(|| Err(Error::Refused(format!("it is not a direct peer; run there: {command}"))));
         }
 
-        for key in batch.keys.iter().filter(|key| !found.values().flatten().any(|sum| sum.matched.contains(*key))) {
+        for key in batch.keys.iter().filter(|key| !found.values().flatten().any(|sum| sum.matched.contains(**key))) {
             let hint = if args.prefix { None } else { batch.folder_hint(key).await };
             unmatched.push((format!("{}/{key}", batch.bucket), hint));
         }
