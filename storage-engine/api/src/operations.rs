@@ -6,12 +6,12 @@
 //! An entry has these parts after its signature:
 //! - `wire` is the encoding, which must never change. A new operation has at most one argument and uses `json(NAME)`, where `NAME`
 //!   is the last part of the URL path. Types after a semicolon turn several arguments into an array. `tagged(VARIANT)` names a
-//!   variant of the released [`ApiCall`], whose fields are named like the arguments.
+//!   variant of [`ApiCall`], whose fields are named like the arguments.
 //! - `send` is the client's [`Delivery`].
 //! - `run` does the work, in the process of the store.
 //!
 //! Operations that stream object data do not fit, because a stream is no message, and each has its own rules for when it may be
-//! repeated. Their clients and servers are written out. So are those of the released traits for chunks, drills, proxied reads and
+//! repeated. Their clients and servers are written out. So are those of the traits for chunks, drills, proxied reads and
 //! commands, each of which has such a stream.
 #[macro_use]
 mod declare;

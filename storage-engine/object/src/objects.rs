@@ -67,7 +67,7 @@ pub struct Objects(Arc<Services>);
 pub type S3Client =
     Box<dyn Fn(Method, String, Bytes) -> BoxFuture<'static, anyhow::Result<Response<Bytes>>> + Send + Sync>;
 
-/// The services of the object layer. [`Objects::with_sets`] shows which of them each one uses.
+/// The services of the object layer. `Objects::with_sets` shows which of them each one uses.
 pub struct Services {
     pub clock: HlcClock,
     pub sets: Arc<Sets>,

@@ -17,7 +17,7 @@ const RUN_REPLACED: &str = "the link has started again since this request was se
 /// The [`Progress::error`] that tells a link, once, that its replica shows a part of a batch. It is part of the peer protocol.
 pub const BATCH_TORN: &str = "a batch was applied only in part, because its data was lost";
 
-/// Why a store does not take a request of an ordered link, where the link must react. The released messages carry it as text.
+/// Why a store does not take a request of an ordered link, where the link must react. The messages carry it as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The change must wait until earlier ones are published.
