@@ -178,7 +178,7 @@ fn the_summary_names_the_operators_to_install_and_the_workload_to_delete() {
 
 #[test]
 fn the_lists_that_overlays_patch_by_index_keep_their_order() {
-    let objects = choices()[0].rendered().expect("render the manifests");
+    let objects = choices()[0].rendered(&[]).expect("render the manifests");
     let names = |kind: &str, path: &str| {
         let pod = &objects.iter().find(|object| object["kind"] == kind).expect(kind)["spec"]["template"]["spec"];
         super::list(pod.pointer(path).expect(path))

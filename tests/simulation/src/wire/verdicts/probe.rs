@@ -177,6 +177,6 @@ async fn probe_ready(oracle: &Oracle, replicator: &Replicator, _: &mut Rng) {
         [status.measured_time, status.oldest_pending_time].map(|time| time.map(|time| time.0.as_millisecond() as u64));
     let measured = measured.unwrap_or(now).max(now - MEASUREMENT_VALID_MS);
     for peer in &oracle.peers {
-        oracle.check_delivered("Ready", &rules.rules[BUCKET], peer, measured.min(oldest.unwrap_or(measured)));
+        oracle.check_delivered("Ready", &snapshot.rules[BUCKET], peer, measured.min(oldest.unwrap_or(measured)));
     }
 }
