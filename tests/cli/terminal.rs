@@ -5,8 +5,8 @@ use isthmus_drill::Plan;
 use isthmus_drill::report::{Report, Verdict};
 use isthmus_report::answer::{ConflictReport, DeleteReport, Explained, RowReport, VersionRow};
 use isthmus_report::{
-    ConsumerReport, DriveReport, LinkReport, LinkVerify, PeerReport, ProblemReport, Sample, SiteReport, StoreReport,
-    VerifyReport,
+    ConsumerReport, DriveReport, LinkReport, LinkVerify, PeerReport, ProblemReport, Problems, Sample, SiteReport,
+    StoreReport, VerifyReport,
 };
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -24,7 +24,10 @@ fn site() -> SiteReport {
     SiteReport {
         peers: vec![peer],
         links: vec![link],
-        problems: vec![ProblemReport { message: text(), ..ProblemReport::default() }],
+        problems: Problems {
+            rejected: vec![ProblemReport { message: text(), ..ProblemReport::default() }],
+            ..Problems::default()
+        },
         store: Some(StoreReport { drives, event_troubles: vec![text()], ..StoreReport::default() }),
         ..SiteReport::default()
     }

@@ -187,8 +187,8 @@ fn every_panel_is_a_question_with_a_unit_thresholds_and_what_to_do() {
             let url = text(&panel["links"][0]["url"]);
             let page = url.strip_prefix("${docs}/").unwrap_or_else(|| panic!("{place}: {url}"));
             let (file, anchor) = page.split_once('#').unzip();
-            let text = std::fs::read_to_string(root().join("docs").join(file.unwrap_or(page))).expect(page);
-            let has_section = anchor.is_none_or(|anchor| text.to_lowercase().contains(&format!("\n### {anchor}\n")));
+            let manual = std::fs::read_to_string(root().join("docs").join(file.unwrap_or(page))).expect(page);
+            let has_section = anchor.is_none_or(|anchor| manual.to_lowercase().contains(&format!("\n### {anchor}\n")));
             assert!(has_section, "{place}: there is no docs/{page}");
             assert_eq!(panel["datasource"]["uid"], "${datasource}", "{place}");
             let at = ["x", "y", "w", "h"].map(|side| panel["gridPos"][side].as_u64().expect("a place"));

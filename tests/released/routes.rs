@@ -36,7 +36,7 @@ fn allowed_methods(mut listener: impl Read + Write, path: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_role_serves_the_probes_and_every_command_is_in_the_admin_api() {
-    let document: Json = serde_json::from_str(include_str!("../../docs/reference/openapi.json")).expect("it is JSON");
+    let open_api: Json = serde_json::from_str(include_str!("../../docs/reference/openapi.json")).expect("it is JSON");
     let literal = Regex::new(r#""(/[a-z/._-]*)""#).expect("it is one");
     let sources = read_sources();
     let paths = sources.iter().flat_map(|(_, text)| literal.captures_iter(text).map(|found| found.extract::<1>().1[0]));
@@ -78,7 +78,7 @@ async fn every_role_serves_the_probes_and_every_command_is_in_the_admin_api() {
         assert_eq!(allowed_methods(socket(), "/status"), ["GET"], "{role}");
         for &path in &paths {
             for method in allowed_methods(socket(), path) {
-                let is_in_admin_api = document["paths"][path][method.to_lowercase()].is_object();
+                let is_in_admin_api = open_api["paths"][path][method.to_lowercase()].is_object();
                 assert!(is_in_admin_api || public(path).contains(&method), "{method} {path} is not in the admin API");
             }
         }
