@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use storage_model::version::VersionId;
 use test_support::postgres;
 
-const TERMS: ClaimRequest = ClaimRequest { at_least: 0, lease: Duration::from_secs(3600), patience: Duration::ZERO };
+const TERMS: ClaimRequest = ClaimRequest { at_least: 0, lease: Duration::from_hours(1), patience: Duration::ZERO };
 
 fn option<T: std::str::FromStr>(name: &str) -> Option<T> {
     let mut args = std::env::args().skip_while(|a| a != name);

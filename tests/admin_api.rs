@@ -132,7 +132,7 @@ impl Client {
             let mut settings = SigningSettings::default();
             settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
             settings.signature_location = location;
-            settings.expires_in = is_presigned.then_some(Duration::from_secs(600));
+            settings.expires_in = is_presigned.then_some(Duration::from_mins(10));
             let identity = keys.clone().into();
             let params = aws_sigv4::sign::v4::SigningParams::builder().identity(&identity).settings(settings);
             let now = UNIX_EPOCH + Duration::from_millis(SystemClock.now_millis());

@@ -52,7 +52,7 @@ async fn replicator(
     journal: Arc<dyn Journal>,
     rules: watch::Receiver<Resources>,
 ) -> Arc<Replicator> {
-    let pace = Pace { pause: Duration::from_secs(3600), ..Pace::default() };
+    let pace = Pace { pause: Duration::from_hours(1), ..Pace::default() };
     let claims = claims(site, &journal);
     let store = Arc::new(BundledStore(store.clone()));
     folder.replicator(site, shared(store, journal, claims, pace), rules).await

@@ -1,6 +1,7 @@
 //! Black-box tests of `isthmus check`: valid and invalid resources and configurations, the examples in the docs and
 //! manifests, and that it writes nothing.
 use serde_json::Value as Json;
+use std::assert_matches;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -109,7 +110,7 @@ fn a_kms_key_is_refused_for_an_isthmus_peer() {
     site.replace("rules/orders.yaml", "  bucket: orders\n", "  bucket: orders\n  kmsKey: one\n");
     let (code, report) = json(site.dir(), &["rules"]);
     assert_ne!(code, 0, "{report}");
-    assert!(matches!(&said(&report)[..], [only] if only.ends_with("spec.kmsKey InvalidSpec")), "{report}");
+    assert_matches!(&said(&report)[..], [only] if only.ends_with("spec.kmsKey InvalidSpec"), "{report}");
     assert!(report.to_string().contains("Peer ams is an isthmus site"), "{report}");
 }
 

@@ -18,6 +18,7 @@ use isthmus_rule::Resources;
 use isthmus_rule::refs::Refs;
 use isthmus_support::certificate;
 use isthmus_telemetry::metrics::Metrics;
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -302,7 +303,7 @@ async fn a_peer_reads_only_what_it_may_bring_itself() {
     assert_eq!((version.key.as_str(), &bytes[..]), ("allowed/1", &BYTES[6..]));
     for (bucket, key) in [("logs", "private/1"), ("secret", "allowed/1")] {
         let found = line.read(read(bucket, key, 0)).await.unwrap();
-        assert!(matches!(found, ReadAnswer::Refused(_)), "{bucket}/{key}: {found:?}");
+        assert_matches!(found, ReadAnswer::Refused(_), "{bucket}/{key}: {found:?}");
     }
     assert_eq!(line.read(read("logs", "allowed/nothing", 0)).await.unwrap(), ReadAnswer::Nothing);
     let deleted = world.ams.operations.delete("logs", "allowed/1", None, Default::default(), false).await.unwrap();

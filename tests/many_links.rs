@@ -70,7 +70,7 @@ impl Sites {
     /// Starts a replicator of `fra`, which stops when the guard is dropped.
     async fn start(&self, name: &str, journal: Arc<dyn Journal>) -> (Arc<Replicator>, DropGuard) {
         // Background verification would wake the links, and repair what they miss.
-        let pace = Pace { pause: Duration::from_secs(3600), ..Pace::default() };
+        let pace = Pace { pause: Duration::from_hours(1), ..Pace::default() };
         let claims = pair::claims(name, &journal);
         let shared = pair::shared(Arc::new(BundledStore(self.fra.clone())), journal, claims, pace);
         let replicator = self.folder.replicator("fra", shared, self.rules[0].subscribe()).await;

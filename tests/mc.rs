@@ -7,7 +7,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/everyday/bin/mc");
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 pub struct Mc {
     dir: PathBuf,

@@ -252,7 +252,7 @@ impl Drop for Instance {
 async fn until(world: &mut World, what: &str, fact: impl Fn() -> bool) -> Duration {
     let began = Instant::now();
     while !fact() {
-        assert!(began.elapsed() < Duration::from_secs(60), "in vain: {what}");
+        assert!(began.elapsed() < Duration::from_mins(1), "in vain: {what}");
         world.write(1).await;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -283,7 +283,7 @@ async fn a_replicator_knows_how_far_the_others_links_are() {
             }
         }
     };
-    let other = tokio::time::timeout(Duration::from_secs(60), known).await.expect("the other's link is measured");
+    let other = tokio::time::timeout(Duration::from_mins(1), known).await.expect("the other's link is measured");
     assert_eq!(other.state, "standby");
 
     let why = Why::new(Reason::Other, "the drives are full");

@@ -7,6 +7,7 @@ use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_replicator::outbound::compare::answer::answer;
 use isthmus_replicator::outbound::compare::reconcile::Error;
 use isthmus_rule::PeerDoc;
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use storage_model::version::Origin;
@@ -67,9 +68,9 @@ async fn a_store_that_cannot_be_read_is_never_an_empty_one() {
     let all = Numbered { count: 5_000, ..Numbered::default() };
     let broken = Numbered { unreadable: Some(4_321), ..all.clone() };
     let here = rig(broken.clone(), all.clone()).await.differences().await;
-    assert!(matches!(&here, Err(Error::Store(isthmus_backend::Error::Unavailable(_)))), "{here:?}");
+    assert_matches!(&here, Err(Error::Store(isthmus_backend::Error::Unavailable(_))));
     let there = rig(all, broken).await.differences().await;
-    assert!(matches!(&there, Err(Error::NoAnswer(why)) if why.contains("two drives are gone")), "{there:?}");
+    assert_matches!(&there, Err(Error::NoAnswer(why)) if why.contains("two drives are gone"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -121,10 +122,10 @@ async fn a_peer_is_told_within_its_grant_only() {
     ];
     for (peer, projection, why) in refused {
         let answer = ask(peer, ask_all(projection, "logs")).await;
-        assert!(matches!(answer, Answer::Refused(_)), "{why}: {answer:?}");
+        assert_matches!(answer, Answer::Refused(_), "{why}: {answer:?}");
     }
     let suspended = PeerDoc { suspend: true, ..peer("logs", "") };
-    assert!(matches!(ask(Some(suspended), ask_all(projection(), "logs")).await, Answer::Unavailable(_)));
+    assert_matches!(ask(Some(suspended), ask_all(projection(), "logs")).await, Answer::Unavailable(_));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -132,5 +133,5 @@ async fn ranges_that_descend_are_refused() {
     let store = complete(Arc::new(Numbered { count: 4, ..Numbered::default() }));
     let ranges = vec![KeyRange { after: Some(key(2)), upto: None }, KeyRange { after: None, upto: Some(key(1)) }];
     let question = Question { ask: RangeQuestion::Digests(ranges), ..ask_all(projection(), "logs") };
-    assert!(matches!(answer(store, "fra", Some(peer("logs", "")), question).await, Answer::Refused(_)));
+    assert_matches!(answer(store, "fra", Some(peer("logs", "")), question).await, Answer::Refused(_));
 }

@@ -36,7 +36,7 @@ const LOGS: &str = "logs";
 const COPIES: &str = "copies";
 
 /// Longer than anything here takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The receiving end, which answers only while its gate is open.
 struct Gate {

@@ -144,7 +144,7 @@ struct Setup {
 impl Default for Setup {
     /// The slow proof does not come to work.
     fn default() -> Self {
-        let pace = Pace { pause: Duration::from_secs(3600), ..Pace::default() };
+        let pace = Pace { pause: Duration::from_hours(1), ..Pace::default() };
         Setup { leaves_existing: false, loses: false, relays: false, before: Vec::new(), pace }
     }
 }
@@ -273,7 +273,7 @@ impl World {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), ended).await.expect("it ends")
+        tokio::time::timeout(Duration::from_mins(1), ended).await.expect("it ends")
     }
 
     /// Compares until nothing that differs is under way any more.
@@ -286,7 +286,7 @@ impl World {
                 }
             }
         };
-        tokio::time::timeout(Duration::from_secs(120), settled).await.expect("the link catches up")
+        tokio::time::timeout(Duration::from_mins(2), settled).await.expect("the link catches up")
     }
 
     async fn same_state(&self, version: &Version) -> bool {
@@ -639,7 +639,7 @@ async fn a_peer_that_was_dropped_and_comes_back_learns_of_deletes_whose_tombston
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), packed).await.expect("the tombstone is packed");
+        tokio::time::timeout(Duration::from_mins(1), packed).await.expect("the tombstone is packed");
     };
     purge(&told).await;
     pack(&world.healer).await;

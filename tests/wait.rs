@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long something that must happen may take on a busy machine.
-pub const DEADLINE: Duration = Duration::from_secs(60);
+pub const DEADLINE: Duration = Duration::from_mins(1);
 /// The pause between attempts is a tenth of the time waited so far, or three times the last attempt if that is more, within
 /// these bounds. A test that repeats a command thus leaves the cores to the processes that it waits for.
 const PAUSE_MIN: Duration = Duration::from_millis(20);

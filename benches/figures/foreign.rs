@@ -19,7 +19,7 @@ const BUCKETS: [(usize, u64); 2] = [(SMALL, 12_000), (1 << 20, 800)];
 pub const GOAL: &str = "as fast as the best tool";
 const SAMPLE: Duration = Duration::from_millis(50);
 /// Longest time until the first object arrives.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 pub async fn measure(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     let mut rows = Vec::new();

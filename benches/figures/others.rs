@@ -15,7 +15,7 @@ const CEPH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/external_targets/
 const GARAGE_KEY: &str = "GK0123456789abcdef01234567";
 const GARAGE_SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 /// Longest time a store may take to start.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The other stores, each with an empty bucket. They end with this.
 #[derive(Default)]

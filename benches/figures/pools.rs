@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::process::Command;
 
-const TIMEOUT: Duration = Duration::from_secs(3_600);
+const TIMEOUT: Duration = Duration::from_hours(1);
 const LARGE: usize = 16 << 20;
 
 /// Measures small requests. The objects of the larger store are spread over both of its pools.

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const BYTES: usize = 1 << 10;
 const SAMPLE: Duration = Duration::from_millis(100);
 /// Longest time for a site to get everything back.
-const TIMEOUT: Duration = Duration::from_secs(3600);
+const TIMEOUT: Duration = Duration::from_hours(1);
 
 /// Kills a site with so many objects, and measures the time from its start to the first object read.
 pub async fn restart(args: &Args, dir: &Path) -> anyhow::Result<Row> {

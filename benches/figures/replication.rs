@@ -29,7 +29,7 @@ const PROBES_MAX: usize = 64;
 /// Every tenth written key is probed on B.
 const PROBE_EVERY: u64 = 10;
 /// Longest time for B to catch up between the two measurements.
-const CATCH_UP: Duration = Duration::from_secs(300);
+const CATCH_UP: Duration = Duration::from_mins(5);
 
 struct Writes {
     content: Content,

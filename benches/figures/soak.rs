@@ -37,9 +37,9 @@ const SAMPLES_PER_LINE: usize = 4;
 /// A build that reaches a smaller share of the intended rate is too slow.
 const COMPLETED_SHARE_MIN: f64 = 0.95;
 /// The longest wait for a site to become healthy, and for its metrics.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// The longest wait for a command. `isthmus rule verify` reads every tombstone.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(900);
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(15);
 /// How many of a site's last warnings and errors are shown.
 const LOG_LINES: usize = 10;
 

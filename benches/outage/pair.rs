@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 pub const BUCKET: &str = "logs";
 /// Longest wait for anything; after it the measurement has failed.
-const TIMEOUT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_mins(5);
 /// How often a condition is checked, which is also the error of measured times.
 const POLL: Duration = Duration::from_millis(5);
 
@@ -79,7 +79,7 @@ async fn replicator(
     let file = folder.0.path().join(format!("{site}.sqlite"));
     let journal = isthmus_journal::open(&isthmus_journal::Settings::Sqlite(file)).await?;
     // The slow proof must not disturb; `benches/reconcile.rs` measures comparisons.
-    let pace = Pace { pause: Duration::from_secs(86_400), ..Pace::default() };
+    let pace = Pace { pause: Duration::from_hours(24), ..Pace::default() };
     let claims = claims(site, &journal);
     Ok(folder.replicator(site, shared(store, journal, claims, pace), rules).await)
 }

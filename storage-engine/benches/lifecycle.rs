@@ -78,7 +78,7 @@ async fn expire(objects: &Objects, bucket: &str, clock: &Later) -> f64 {
     assert!(!expirer.take_turns(Duration::ZERO).await.expect("a read quorum"));
     clock.0.fetch_add(1, Ordering::Relaxed);
     let begun = Instant::now();
-    while expirer.take_turns(Duration::from_secs(60)).await.expect("a read quorum") {}
+    while expirer.take_turns(Duration::from_mins(1)).await.expect("a read quorum") {}
     let pass = objects.lifecycles.lifecycle_state(bucket).await.expect("a read quorum").pass;
     pass.expired as f64 / begun.elapsed().as_secs_f64()
 }

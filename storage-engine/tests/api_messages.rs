@@ -1,5 +1,6 @@
 //! Golden tests of private API messages: their encoding is stable, they round-trip, and unknown fields are preserved.
 use proptest::prelude::*;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
@@ -436,13 +437,13 @@ fn an_error_means_the_same_at_the_other_end() {
         let text = format!("{error:?}");
         assert_eq!(format!("{:?}", sent(error)), text);
     }
-    assert!(matches!(sent(Error::Body(std::io::ErrorKind::UnexpectedEof.into())), Error::Body(_)));
-    assert!(matches!(sent(Error::InvalidPartOrder), Error::Invalid(_)));
+    assert_matches!(sent(Error::Body(std::io::ErrorKind::UnexpectedEof.into())), Error::Body(_));
+    assert_matches!(sent(Error::InvalidPartOrder), Error::Invalid(_));
     let mut newer = Fields::default();
     newer.put(1, &77u32);
     newer.put(23, &"something new".to_owned());
-    assert!(matches!(error_from_bytes(&newer.to_bytes()), Error::Unavailable(_)));
-    assert!(matches!(error_from_bytes(b"\xff"), Error::Unavailable(_)));
+    assert_matches!(error_from_bytes(&newer.to_bytes()), Error::Unavailable(_));
+    assert_matches!(error_from_bytes(b"\xff"), Error::Unavailable(_));
 }
 
 proptest! {

@@ -26,7 +26,7 @@ use tempfile::TempDir;
 /// 4+4: five write, four read.
 const DRIVES: usize = 8;
 /// Longest time to wait for something that must happen.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 const UNAVAILABLE: &str = "ServiceUnavailable";
 
 fn folder(root: &Path, slot: usize) -> PathBuf {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 /// How long a test waits for a fact.
-const DEADLINE: Duration = Duration::from_secs(120);
+const DEADLINE: Duration = Duration::from_mins(2);
 const TICK: Duration = Duration::from_millis(20);
 /// With two data shards, an object of this size has its shards in files.
 const LARGE_BYTES: usize = 3 << 20;
@@ -225,7 +226,7 @@ async fn a_hung_majority_fails_writes_and_the_store_recovers() {
     store.put("before", &data).await.unwrap();
     store.bays[..3].iter().for_each(|bay| bay.hang());
     let refused = store.put("refused", &data).await;
-    assert!(matches!(refused, Err(Error::Unavailable(_))), "{refused:?}");
+    assert_matches!(refused, Err(Error::Unavailable(_)));
     store.bays.iter().for_each(|bay| bay.release());
     store.heal().await;
     store.put("after", &data).await.unwrap();

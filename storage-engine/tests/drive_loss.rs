@@ -1,6 +1,7 @@
 //! Tests that S3 clients get correct data or an error, and never wrong data, while drives are offline, damaged or full.
 
 use crate::client::{ACCESS_KEY, Answer, Call, SECRET_KEY, Store, settings};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -246,7 +247,7 @@ async fn full_drives_refuse_writes_with_one_code_and_keep_what_was_acked() {
     elsewhere.birth.as_mut().unwrap().order.version_id = elsewhere.id;
     let body = Box::pin(futures::stream::iter([Ok(set.acked["medium"].clone().into())]));
     let applied = set.objects.replicas.apply("box", elsewhere, Some(body), None).await;
-    assert!(matches!(applied, Err(Error::Full)), "{applied:?}");
+    assert_matches!(applied, Err(Error::Full));
     set.all_is_there("on full drives").await;
 
     set.store.call(Call::new("DELETE", "/box/doomed")).await.expect(204);

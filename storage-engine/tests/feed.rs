@@ -1,6 +1,7 @@
 //! Tests that the change feed never skips an acknowledged change when readers, writers or in-memory drives fail.
 use bytes::Bytes;
 use futures::StreamExt;
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -177,7 +178,7 @@ async fn too_few_drives_stall_the_feed_and_lose_nothing() {
     store.set_offline(0..5, true);
     let bucket_is_known = store.objects.buckets.bucket_to_read("bucket").await;
     let stalled = next(&store.objects, None, 10).await.map(|b| b.events.len());
-    assert!(matches!(stalled, Err(Error::Unavailable(_))), "{stalled:?} {bucket_is_known:?}");
+    assert_matches!(stalled, Err(Error::Unavailable(_)), "{stalled:?} {bucket_is_known:?}");
     store.set_offline(0..5, false);
     read_until(&store.objects, &mut None, &[change].into(), 10).await;
 }
@@ -278,7 +279,7 @@ async fn a_purge_and_a_delete_marker_are_changes_too() {
     store.objects.operations.delete("bucket", "key", Some(id), Conditions::default(), false).await.unwrap();
     let purged = next(&store.objects, cursor.as_ref(), 10).await.unwrap();
     let event = purged.events.iter().find(|e| e.version.id == id).unwrap();
-    assert!(matches!(event.version.purged(), Some(Stamp { .. })));
+    assert_matches!(event.version.purged(), Some(Stamp { .. }));
 }
 
 #[tokio::test]
@@ -291,11 +292,11 @@ async fn a_consumer_finds_its_cursor_after_a_restart_and_keeps_versioning_on() {
     store.restart();
     assert_eq!(store.objects.feed.register("bucket", "peer-1", true).await.unwrap(), Some(batch.cursor.clone()));
     let suspended = store.objects.bucket_admin.set_versioning("bucket", Versioning::Suspended).await;
-    assert!(matches!(suspended, Err(Error::Conflict(_))), "{suspended:?}");
+    assert_matches!(suspended, Err(Error::Conflict(_)));
     store.objects.feed.deregister("bucket", "peer-1").await.unwrap();
     store.objects.bucket_admin.set_versioning("bucket", Versioning::Suspended).await.unwrap();
     let unknown = store.objects.feed.commit("bucket", "peer-1", &batch.cursor, &batch.cursor).await;
-    assert!(matches!(unknown, Err(Error::Invalid(_))), "{unknown:?}");
+    assert_matches!(unknown, Err(Error::Invalid(_)));
     assert_eq!(store.objects.feed.register("bucket", "peer-1", false).await.unwrap(), None, "it begins anew");
 }
 
@@ -306,10 +307,10 @@ async fn a_cursor_of_another_store_is_expired() {
     put(&ours.objects, "key").await;
     let foreign = next(&theirs.objects, None, 10).await.unwrap().cursor;
     let read = next(&ours.objects, Some(&foreign), 10).await.map(|b| b.events.len());
-    assert!(matches!(read, Err(Error::Expired)), "{read:?}");
+    assert_matches!(read, Err(Error::Expired));
     ours.objects.feed.register("bucket", "peer", false).await.unwrap();
     let committed = ours.objects.feed.commit("bucket", "peer", &foreign, &foreign).await;
-    assert!(matches!(committed, Err(Error::Expired)), "{committed:?}");
+    assert_matches!(committed, Err(Error::Expired));
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ mod cost;
 
 use crate::tier::{Later, MOVE_ALL, MemoryTier};
 use futures::StreamExt;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -318,7 +319,7 @@ async fn packed_tombstones_answer_as_their_records_did_wherever_packing_is_cut_o
         assert_eq!(store.left(bucket, "k").await, 0);
     }
     assert!(store.left(BucketId::SYSTEM, "packed/").await > 5);
-    assert!(matches!(objects.feed.changes("box", None, 1).await, Err(Error::Expired)), "a new link has to compare");
+    assert_matches!(objects.feed.changes("box", None, 1).await, Err(Error::Expired), "a new link has to compare");
     assert_eq!(
         objects.replicas.apply("box", foreign(), None, None).await.unwrap(),
         Applied::Applied,

@@ -6,6 +6,7 @@ use rcgen::{
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use std::assert_matches;
 use storage_core::identity::{CaBundle, Error, Identity, IdentityFiles};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -117,7 +118,7 @@ async fn a_caller_is_let_in_only_while_a_list_says_that_it_is_not_revoked() {
 async fn a_client_refuses_a_listener_with_a_revoked_certificate() {
     let authority = Authority::new();
     let missing = Identity::load(authority.issue(1, authority.with_list())).await;
-    assert!(matches!(missing, Err(Error::Read { path, .. }) if path.ends_with("ca.crl")), "it is named");
+    assert_matches!(missing, Err(Error::Read { path, .. }) if path.ends_with("ca.crl"), "it is named");
     authority.revoke(&[3], 2100);
     let caller = Identity::load(authority.issue(1, authority.with_list())).await.unwrap();
     for (serial, is_believed) in [(2, true), (3, false)] {

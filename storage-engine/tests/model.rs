@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::clock::SystemClock;
@@ -150,7 +151,7 @@ impl World {
             Op::CreateBucket(versioning) => {
                 let made = self.objects.buckets.create_bucket(bucket, *versioning).await;
                 if self.model.contains_key(bucket) {
-                    assert!(matches!(made, Err(Error::BucketExists)), "{made:?}");
+                    assert_matches!(made, Err(Error::BucketExists));
                 } else {
                     made.expect("created");
                     self.model.insert(bucket, ModelBucket { versioning: *versioning, keys: BTreeMap::new() });
@@ -158,7 +159,7 @@ impl World {
             }
             _ if !self.model.contains_key(bucket) => {
                 let list = self.objects.reader.list(bucket, ListQuery { limit: 1, ..ListQuery::default() }).await;
-                assert!(matches!(list, Err(Error::NoSuchBucket(_))), "{list:?}");
+                assert_matches!(list, Err(Error::NoSuchBucket(_)));
             }
             Op::DeleteBucket => {
                 let deleted = self.objects.bucket_admin.delete_bucket(bucket).await;
@@ -166,7 +167,7 @@ impl World {
                     deleted.expect("an empty bucket is deleted");
                     self.model.remove(bucket);
                 } else {
-                    assert!(matches!(deleted, Err(Error::BucketNotEmpty)), "{deleted:?}");
+                    assert_matches!(deleted, Err(Error::BucketNotEmpty));
                 }
             }
             Op::SetVersioning(versioning) => {
@@ -197,7 +198,7 @@ impl World {
         lost.iter().for_each(|slot| self.drives[*slot].set_mute(true));
         let bytes = futures::stream::iter([Ok(Bytes::from("refused"))]).boxed();
         let put = self.objects.operations.put(bucket, key, NewObject::default(), bytes).await;
-        assert!(matches!(put, Err(Error::Unavailable(_))), "{put:?}");
+        assert_matches!(put, Err(Error::Unavailable(_)));
         self.objects.sets.settle().await;
         self.set_offline(&lost);
         for versions in [false, true] {
@@ -251,13 +252,10 @@ impl World {
     async fn open(&self, bucket: &'static str, key: &str) {
         let opened = self.objects.reader.open(bucket, key, None).await;
         match self.model[bucket].keys.get(key).map(|versions| &versions[0]) {
-            None => assert!(matches!(opened.err(), Some(Error::NoSuchKey))),
+            None => assert_matches!(opened.err(), Some(Error::NoSuchKey)),
             Some(latest) if latest.is_marker => {
                 let err = opened.err();
-                assert!(
-                    matches!(&err, Some(Error::DeleteMarker { version_id, is_latest: true }) if *version_id == latest.id),
-                    "{err:?}"
-                );
+                assert_matches!(&err, Some(Error::DeleteMarker { version_id, is_latest: true }) if *version_id == latest.id);
             }
             Some(latest) => {
                 let opened = opened.expect("an object");

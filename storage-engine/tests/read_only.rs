@@ -11,6 +11,7 @@ use crate::unreachable::{Location, Network, Remote};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
+use std::assert_matches;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +35,7 @@ const KEYS: [&str; 3] = ["a", "b", "c/d"];
 const LAYOUTS: [(usize, usize); 5] = [(4, 2), (8, 4), (6, 3), (3, 1), (6, 2)];
 const OUTAGES: usize = 5;
 /// Longest time to wait for something that must happen.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 
 /// How the drives fail.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -281,7 +282,7 @@ impl World {
         let rows = || online().map(|remote| remote.far.rows()).collect::<Vec<_>>();
         if fault == Fault::Full {
             // The store finds out with the first write that it sends.
-            assert!(matches!(store.write(FLAT, "new", Write::Put(0)).await, Err(Error::Full)));
+            assert_matches!(store.write(FLAT, "new", Write::Put(0)).await, Err(Error::Full));
             objects.sets.settle().await;
         }
         let before = rows();

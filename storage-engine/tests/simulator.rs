@@ -37,7 +37,7 @@ use tokio::time::timeout;
 const BUCKET: &str = "box";
 const KEYS: [&str; 5] = ["a", "b", "c", "d/e", "d/f"];
 /// Longest time to wait for something that must happen.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 
 /// What a key may hold, as far as its clients know. A value is the number of its PUT; `None`: the key is deleted.
 type Possible = BTreeSet<Option<u64>>;

@@ -1,6 +1,7 @@
 //! Tests that the space of deleted, overwritten and aborted data is freed, except while it is being read or is under
 //! Object Lock.
 use futures::{StreamExt, TryStreamExt};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -161,8 +162,8 @@ async fn a_write_that_compaction_keeps_waiting_is_refused_only_if_it_does_not_fi
     drive.disk().set_free(Some(34 << 20));
     let writes = async {
         let refused = store.objects.operations.put("box", "refused", NewObject::default(), body(10)).await.err();
-        assert!(matches!(&refused, Some(Error::Unavailable(why)) if why.contains("space is freed")), "{refused:?}");
-        assert!(matches!(store.objects.reader.open("box", "refused", None).await, Err(Error::NoSuchKey)));
+        assert_matches!(&refused, Some(Error::Unavailable(why)) if why.contains("space is freed"));
+        assert_matches!(store.objects.reader.open("box", "refused", None).await, Err(Error::NoSuchKey));
         let just_above_the_reserve = 520 << 20;
         drive.disk().set_free(Some(just_above_the_reserve));
         store.put("box", "taken", 10).await;
@@ -315,7 +316,7 @@ async fn a_write_waits_for_the_room_that_is_being_made() {
     let just_below_the_reserve = (512 << 20) - 100_000;
     store.bays.iter().for_each(|bay| bay.disk().set_free(Some(just_below_the_reserve)));
     let write = async |key| store.objects.operations.put("box", key, NewObject::default(), body(10_000)).await;
-    assert!(matches!(write("refused").await, Err(Error::Full)));
+    assert_matches!(write("refused").await, Err(Error::Full));
     tokio::try_join!(store.collector.collect(), write("taken")).unwrap();
 }
 
@@ -332,9 +333,9 @@ async fn a_bucket_has_no_more_than_its_quota_and_what_is_deleted_makes_room() {
     };
     let first = put("a", 1_000).await.unwrap().version.id;
     put("a", 1_000).await.unwrap();
-    assert!(matches!(put("b", 501).await, Err(Error::QuotaReached(_))));
+    assert_matches!(put("b", 501).await, Err(Error::QuotaReached(_)));
     put("b", 500).await.unwrap();
-    assert!(matches!(put("c", 0).await, Err(Error::QuotaReached(_))), "three objects");
+    assert_matches!(put("c", 0).await, Err(Error::QuotaReached(_)), "three objects");
     // Drives that did not answer first count a moment later.
     let begun = Instant::now();
     while used().await != (3, 2_500) && begun.elapsed() < TIMEOUT {
@@ -342,7 +343,7 @@ async fn a_bucket_has_no_more_than_its_quota_and_what_is_deleted_makes_room() {
     }
     assert_eq!(used().await, (3, 2_500));
     store.delete("box", "a").await;
-    assert!(matches!(put("c", 0).await, Err(Error::QuotaReached(_))), "a marker frees nothing");
+    assert_matches!(put("c", 0).await, Err(Error::QuotaReached(_)), "a marker frees nothing");
     objects.operations.delete("box", "a", Some(first), Conditions::default(), false).await.unwrap();
     let begun = Instant::now();
     while put("c", 1_000).await.is_err() {

@@ -4,6 +4,7 @@ use crate::client::{ACCESS_KEY, Call, SECRET_KEY, Store, settings};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -306,7 +307,7 @@ async fn unreachable_shards_are_unavailable_and_not_lost() {
     remotes[..3].iter().for_each(|remote| remote.set_network(Network::LosesShardReads));
     let opened = objects.reader.open("box", "large", None).await.unwrap();
     let error = opened.read(0..LARGE_BYTES as u64).next().await.unwrap().unwrap_err();
-    assert!(matches!(error.downcast::<Error>(), Ok(Error::Unavailable(_))));
+    assert_matches!(error.downcast::<Error>(), Ok(Error::Unavailable(_)));
     remotes[0].set_network(Network::Up);
     assert_readable(&store).await;
 }
@@ -332,7 +333,7 @@ async fn a_drive_without_maintenance_is_healed_when_it_is_reachable_again() {
     let bucket = objects.buckets.bucket_to_read("box").await.unwrap().id;
     let blob = remotes[1].read_key(bucket, "missed").await.unwrap().records[0].blobs[0].id;
     healer.look_at(&slots[0]).await;
-    assert!(matches!(slots[0].state(), SlotState::Nobody { .. }), "it has not confirmed the epoch");
+    assert_matches!(slots[0].state(), SlotState::Nobody { .. }, "it has not confirmed the epoch");
     healer.heal().await;
     assert!(!healer.is_done());
     assert!(remotes[0].far.shard_bytes(blob).await.is_err_and(|error| error.is_data_loss()));

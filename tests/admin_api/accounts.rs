@@ -70,7 +70,7 @@ async fn ten_thousand_keys_and_their_revocations_reach_a_peer_with_a_separate_st
         harness::rewrite(&pair.path(site, file), "    offers:", &format!("    {switch}: Enabled\n    offers:"));
     }
     // A debug build needs many seconds of CPU time for so many accounts.
-    let deadline = Duration::from_secs(180);
+    let deadline = Duration::from_mins(3);
     crate::wait::until_within("the users arrive", deadline, async || works(&ams, "app-7").await).await;
     pair.restart_fra("").await;
     pair.run("fra", "user remove app-7", 0);

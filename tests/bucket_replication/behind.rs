@@ -8,7 +8,7 @@ use aws_sdk_s3::presigning::PresigningConfig;
 use bytes::Bytes;
 use std::time::Duration;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// More than one question's answer holds.
 const BYTES: usize = 3 << 20;
 
@@ -22,7 +22,7 @@ struct Answer {
 }
 
 async fn ask(site: &Site, method: &str, key: &str, id: Option<&str>, header_line: &str) -> Answer {
-    let (s3, signed_for) = (site.s3(), PresigningConfig::expires_in(Duration::from_secs(60)).expect("a minute"));
+    let (s3, signed_for) = (site.s3(), PresigningConfig::expires_in(Duration::from_mins(1)).expect("a minute"));
     let id = id.map(str::to_owned);
     let expected = "a signed URL";
     let request = match method {

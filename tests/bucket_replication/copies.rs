@@ -14,7 +14,7 @@ use std::time::Duration;
 const MIB: usize = 1 << 20;
 /// It is not a multiple of a transfer chunk.
 const PART_BYTES: usize = 5 * MIB + 77;
-const TIMEOUT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Returns bytes that do not repeat within a frame, so that they cross the network uncompressed.
 pub fn noise(size: usize) -> Bytes {

@@ -13,6 +13,7 @@ use aws_sdk_s3::types::{
     ServerSideEncryptionConfiguration, ServerSideEncryptionRule, VersioningConfiguration,
 };
 use bytes::Bytes;
+use std::assert_matches;
 use std::path::Path;
 use std::time::Duration;
 
@@ -183,7 +184,7 @@ async fn the_receiving_buckets_defaults_protect_replicas_by_every_path_and_the_s
             assert_eq!(head.object_lock_mode(), Some(&ObjectLockMode::Compliance), "{key}");
             assert_eq!(head.server_side_encryption(), Some(&ServerSideEncryption::Aes256), "{key}");
             let deleted = ams.s3().purge(key, head.version_id().expect("an ID")).await;
-            assert!(matches!(deleted, Err(Miss::Refused(403, _))), "{key}: {deleted:?}");
+            assert_matches!(deleted, Err(Miss::Refused(403, _)), "{key}: {deleted:?}");
         }
         assert_eq!(versions(&ams, "live").await, versions(&fra, "live").await);
         assert!(!is_on_disk(&ams.dir.join("drives"), SECRET));

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const LOAD: Settings = Settings { clients: 2, pause: Duration::from_millis(100), prefix: "" };
 /// Everything is everywhere within this time after the last fault.
-const HEAL: Duration = Duration::from_secs(120);
+const HEAL: Duration = Duration::from_mins(2);
 /// Versions acked by the whole fleet before something happens to it.
 const BEFORE: u64 = 150;
 

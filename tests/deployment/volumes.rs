@@ -2,6 +2,7 @@
 use super::*;
 use isthmus_cli::shared::socket;
 use isthmus_report::SiteReport;
+use std::assert_matches;
 
 /// The store's command in a pod.
 const IN_POD: &str = "store --create-drive-directories --wait-for-replicator";
@@ -92,7 +93,7 @@ impl Sites {
         self.a
             .until("the object is readable", async || {
                 let status = self.read(key).await;
-                assert!(matches!(status, 200 | 503), "{status}");
+                assert_matches!(status, 200 | 503, "{status}");
                 status == 200
             })
             .await;

@@ -11,7 +11,7 @@ use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
 /// Longer than anything here takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 pub fn drill(site: &Site, args: &[&str]) -> Command {
     site.command(&[&["failover", "drill"], args].concat())
@@ -125,7 +125,7 @@ async fn a_partition_is_measured_as_an_onlooker_sees_it_and_leaves_nothing() {
     assert_eq!((cost["from_here"]["late"].as_u64(), cost["from_there"]["late"].as_u64()), (Some(0), Some(0)));
     let longest = cost["longest_wait_seconds"].as_f64().expect("it was measured");
     assert!((7.5..8.0 + 15.0).contains(&longest), "{cost}");
-    assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
+    assert!(began.elapsed() < Duration::from_mins(1), "{:?}", began.elapsed());
     fleet.heal();
     nothing_is_left(&fleet, "after").await;
     let (code, markdown) = ended(fra, &["report", "--markdown"]).await;

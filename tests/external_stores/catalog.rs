@@ -8,6 +8,7 @@ use isthmus_backend::external::{Depth, ExternalStore, Problem, Purpose, Settings
 use isthmus_backend::s3::rest::Rest;
 use isthmus_backend::{Cursor, Error, Interest};
 use isthmus_journal::Journal;
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::{Clock, ManualClock, SystemClock};
@@ -35,7 +36,7 @@ impl Fixture {
             isthmus_journal::open(&isthmus_journal::Settings::Sqlite(dir.path().join("journal"))).await.unwrap();
         let rest = Rest::new(&proxy.endpoint.settings()).await.unwrap();
         let settings =
-            Settings { rest, dialect: None, scan_interval: Duration::from_secs(3600), events: EventSettings::Listen };
+            Settings { rest, dialect: None, scan_interval: Duration::from_hours(1), events: EventSettings::Listen };
         let store = open(settings, &journal, Arc::new(SystemClock));
         Fixture { bucket, client, proxy, journal, store, _dir: dir }
     }
@@ -124,7 +125,7 @@ async fn history_is_kept_and_rebuilt(endpoint: &Endpoint, parts: &[usize], may_j
     assert_eq!(f.scan().await, head, "nothing has changed");
 
     f.store.forget(bucket).await.unwrap();
-    assert!(matches!(f.store.changes(bucket, Some(&head), 9).await, Err(Error::Expired)));
+    assert_matches!(f.store.changes(bucket, Some(&head), 9).await, Err(Error::Expired));
     let head = f.scan().await;
     assert_eq!(births(&f.prepared().await), before);
 
@@ -150,7 +151,7 @@ async fn null_versions_are_pinned_and_their_tombstones_expire(endpoint: &Endpoin
     f.scan().await;
     let old = f.versions("k").await.remove(0);
     f.write("k", "two").await;
-    assert!(matches!(f.store.open(&f.bucket, &old).await, Err(Error::NoSuchVersion)));
+    assert_matches!(f.store.open(&f.bucket, &old).await, Err(Error::NoSuchVersion));
     assert_eq!(f.text("k", VersionId::NULL).await, "two");
     f.remove("k").await;
     let head = f.scan().await;
@@ -234,7 +235,7 @@ async fn nothing_is_deleted_because_it_cannot_be_read() {
     }
     f.proxy.set(|request| request.has("versionId").then_some(Fault::Error(403, "InvalidObjectState")));
     let archived = f.store.prepare(&f.bucket, &f.versions("kept").await[0]).await;
-    assert!(matches!(&archived, Err(Error::Invalid(why)) if why.contains("archived")), "{archived:?}");
+    assert_matches!(&archived, Err(Error::Invalid(why)) if why.contains("archived"));
     f.proxy.heal();
 
     f.remove("kept").await;

@@ -5,6 +5,7 @@ use hyper::Method;
 use isthmus_backend::external::events::{EventSettings, Events, Hint, HintKind, Hints, router};
 use isthmus_backend::s3::rest::Rest;
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -198,7 +199,7 @@ async fn the_webhook_reports_a_wrong_token_and_survives_fuzzed_messages() {
         let end = body.len().min(at + rng.index(12));
         let noise = ["", "\"", "[", "null", "\\u0000", "%", "{}", "1e999"];
         body.splice(at..end, noise[rng.index(noise.len())].bytes());
-        assert!(matches!(post("/events", body).await, 400 | 403));
+        assert_matches!(post("/events", body).await, 400 | 403);
     }
     assert_eq!(events.status("photos").received, 0);
     assert_eq!(post("/events/old", with_token("secret")).await, 200);

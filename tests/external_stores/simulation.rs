@@ -41,7 +41,7 @@ impl Site {
         let settings = Settings {
             rest,
             dialect: Some(kind.dialect()),
-            scan_interval: Duration::from_secs(60),
+            scan_interval: Duration::from_mins(1),
             events: EventSettings::Off,
         };
         let journal = Arc::new(MemoryJournal::default());
@@ -325,8 +325,7 @@ fn run(seed: u64) -> Result<(), String> {
             }
             world.converge().await
         };
-        let result =
-            tokio::time::timeout(Duration::from_secs(120), steps).await.unwrap_or_else(|late| Err(late.into()));
+        let result = tokio::time::timeout(Duration::from_mins(2), steps).await.unwrap_or_else(|late| Err(late.into()));
         result.map_err(|error| {
             for (at, site) in world.sites.iter().enumerate() {
                 for key in KEYS {

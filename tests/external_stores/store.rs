@@ -12,6 +12,7 @@ use isthmus_backend::s3::rest::Rest;
 use isthmus_backend::{Applied, Error, ProvisionRequest};
 use isthmus_backend::{ObjectOperations, Provisioning, Store};
 use isthmus_journal::memory::MemoryJournal;
+use std::assert_matches;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,7 +89,7 @@ impl Rig {
         let proxy = Proxy::start(endpoint).await;
         let rest = Rest::new(&proxy.endpoint.settings()).await.unwrap();
         let settings =
-            Settings { rest, dialect: None, scan_interval: Duration::from_secs(60), events: EventSettings::Off };
+            Settings { rest, dialect: None, scan_interval: Duration::from_mins(1), events: EventSettings::Off };
         let journal = Arc::new(MemoryJournal::default());
         let open = |()| {
             ExternalStore::new(
@@ -147,7 +148,7 @@ async fn wrong_data_is_never_stored(rig: &Rig) {
         let mut wrong = version.clone();
         wrong.birth.as_mut().unwrap().crc64nvme ^= 1;
         let refused = rig.try_apply(0, &wrong, &data).await;
-        assert!(matches!(refused, Err(Error::BadDigest(_))), "{refused:?}");
+        assert_matches!(refused, Err(Error::BadDigest(_)));
         assert_eq!(rig.count(key).await, (0, 0));
         assert_eq!(rig.apply(&version, &data).await, Applied::Applied);
         assert_eq!(rig.apply(&version, "").await, Applied::AlreadyPresent);
@@ -299,7 +300,7 @@ async fn drills_use_only_their_own_bucket(rig: &Rig) {
     let client = store.client().unwrap();
     let canary = unique("isthmus-drill");
     client.make_bucket(&canary).await.unwrap();
-    assert!(matches!(client.make_bucket(&canary).await, Err(Error::BucketExists)));
+    assert_matches!(client.make_bucket(&canary).await, Err(Error::BucketExists));
     let id = client.put(&canary, "key", "data".into()).await.unwrap();
     assert!(store.stat(&canary, "key", id).await.unwrap().unwrap().is_live());
     assert_eq!(client.read(&canary, "key").await.unwrap(), "data");
@@ -310,9 +311,9 @@ async fn drills_use_only_their_own_bucket(rig: &Rig) {
     for _ in 0..2 {
         client.remove_bucket(&canary).await.unwrap();
     }
-    assert!(matches!(store.bucket(&canary).await, Err(Error::NoSuchBucket(_))));
-    assert!(matches!(client.remove_bucket(&rig.bucket).await, Err(Error::Invalid(_))));
-    assert!(matches!(client.fence(&rig.bucket, "0123456789ab", false, TIMEOUT).await, Err(Error::Invalid(_))));
+    assert_matches!(store.bucket(&canary).await, Err(Error::NoSuchBucket(_)));
+    assert_matches!(client.remove_bucket(&rig.bucket).await, Err(Error::Invalid(_)));
+    assert_matches!(client.fence(&rig.bucket, "0123456789ab", false, TIMEOUT).await, Err(Error::Invalid(_)));
 }
 
 async fn a_new_bucket_gets_the_default_retention(rig: &Rig) {

@@ -15,7 +15,7 @@ const ACCESS_KEY: &str = "writer";
 const SECRET_KEY: &str = "a-secret-key-of-the-tests";
 const TRUST_DOMAIN: &str = "foreign.isthmus.dev";
 /// What everything here may take on a busy machine.
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// How a rule differs from the plain one.
 #[derive(Clone, Copy, Default)]

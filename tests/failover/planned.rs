@@ -240,7 +240,7 @@ async fn a_switch_of_many_buckets_beside_one() {
         };
         futures::stream::iter(1..buckets).for_each_concurrent(16, create).await;
         for site in [fra, ams] {
-            wait::until_within("all links are idle", Duration::from_secs(600), async || {
+            wait::until_within("all links are idle", Duration::from_mins(10), async || {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 let links = site.status().await.map(|report| report.links).unwrap_or_default();
                 links.iter().filter(|link| link.backlog_versions == Some(0)).count() == buckets

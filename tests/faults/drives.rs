@@ -21,7 +21,7 @@ const LOAD: Settings = Settings { clients: 6, pause: Duration::from_millis(5), p
 /// 4+4.
 const DRIVES: usize = 8;
 const PARITY: usize = 4;
-const HEALED: Duration = Duration::from_secs(120);
+const HEALED: Duration = Duration::from_mins(2);
 
 fn drive(site: &Site, slot: usize) -> PathBuf {
     site.dir.join(format!("drives/{slot}"))

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 /// The documented code of a full store.
 const FULL: &str = "XIsthmusStorageFull";
 /// Everything is everywhere within this time after there is room: what failed often is tried again rarely.
-const HEAL: Duration = Duration::from_secs(180);
+const HEAL: Duration = Duration::from_mins(3);
 
 /// A small file system in memory, unmounted at the end.
 pub struct Small(PathBuf);

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const LOAD: Settings = Settings { clients: 3, pause: Duration::from_millis(20), prefix: "" };
 /// Everything is everywhere within this time, on a machine that others use too.
-const DRAIN: Duration = Duration::from_secs(180);
+const DRAIN: Duration = Duration::from_mins(3);
 
 /// What is done to the journal of the stopped site.
 #[derive(Clone, Copy)]

@@ -27,7 +27,7 @@ const SMALL: usize = 30;
 /// How much more memory a site may take for it than it had: the pieces under way, what of each is cut into shards, and
 /// what the allocator keeps.
 const GROWTH_MAX: u64 = 96 * MIB;
-const TIMEOUT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Returns bytes that do not repeat within a frame, so that they cross the network uncompressed.
 fn part(number: usize) -> Bytes {

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 const NAMES: [&str; 3] = ["fra", "ams", "waw"];
 const LOAD: Settings = Settings { clients: 3, pause: Duration::from_millis(150), prefix: "" };
 /// Everything is everywhere within this time after the last fault.
-const HEAL: Duration = Duration::from_secs(180);
+const HEAL: Duration = Duration::from_mins(3);
 /// A network fault is waited for so long to do something; every link sends several times a second.
 const BITE: Duration = Duration::from_secs(3);
 

@@ -14,7 +14,7 @@ use std::fs;
 use std::time::Duration;
 use tokio::process::Command;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 /// Both sites remember within this time how far a store has come.
 const REMEMBERED: Duration = Duration::from_secs(9);
 /// More than one answer of a peer holds.

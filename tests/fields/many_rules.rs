@@ -76,7 +76,7 @@ async fn versions_after_a_pause(cluster: &Cluster) -> BTreeMap<Option<String>, O
 async fn ten_thousand_rules_from_a_real_api_server_become_ready_and_then_cause_no_writes() {
     let count: usize = std::env::var("RULES").map_or(10_000, |count| count.parse().unwrap());
     let names: Vec<String> = (0..count).map(|number| format!("team-{number}")).collect();
-    let patience = Duration::from_secs(1_800);
+    let patience = Duration::from_mins(30);
     let fleet = Fleet::write(&["fra", "ams", "waw"], 1).await;
     let fra = &fleet.sites[0];
     let (cluster, _server) = start_api_server(fra).await;

@@ -59,7 +59,7 @@ async fn tls_and_ca_file_decide_which_server_is_trusted() {
         ca_file.into_iter().for_each(|file| keys["ca_file"] = file.into());
         let settings = settings(dir, keys);
         let connected =
-            until_within("the journal connects", Duration::from_secs(60), async || outcomes.has(&["client"]));
+            until_within("the journal connects", Duration::from_mins(1), async || outcomes.has(&["client"]));
         // The stand-in is not a database, so opening never succeeds; only the handshake matters.
         let opening = isthmus_journal::open(&settings).then(|_| std::future::pending());
         tokio::select! {

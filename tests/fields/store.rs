@@ -161,5 +161,5 @@ async fn a_client_beyond_connections_max_waits_for_a_free_connection() {
     second.write_all(format!("GET / HTTP/1.1\r\nhost: {address}\r\n\r\n").as_bytes()).await.expect("send a request");
     assert!(timeout(Duration::from_millis(500), second.read_u8()).await.is_err(), "it was answered beyond the limit");
     drop(first);
-    timeout(Duration::from_secs(60), second.read_u8()).await.expect("it is served now").expect("an answer");
+    timeout(Duration::from_mins(1), second.read_u8()).await.expect("it is served now").expect("an answer");
 }

@@ -70,7 +70,7 @@ async fn only_a_worker_that_should_keep_running_must_not_end() {
         let stop = CancellationToken::new();
         let supervisor = tokio::spawn(workers.supervise(&stop));
         workers.scope(async { work() }).await;
-        tokio::time::sleep(Duration::from_secs(60)).await;
+        tokio::time::sleep(Duration::from_mins(1)).await;
         stop.cancel();
         supervisor.await.is_err()
     };

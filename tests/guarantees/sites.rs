@@ -15,7 +15,7 @@ use std::time::Duration;
 use test_support::latency::{LineState, Wire};
 
 /// The longest wait for something that must happen.
-pub const DEADLINE: Duration = Duration::from_secs(180);
+pub const DEADLINE: Duration = Duration::from_mins(3);
 /// The pause between two checks of a fact.
 pub const PAUSE: Duration = Duration::from_millis(100);
 /// The round trip time between two sites, unless a test sets another.

@@ -170,7 +170,7 @@ async fn events_wait_until_a_queue_of_rabbitmq_takes_them() {
     let _server = rabbitmq(&site.dir, ports);
     let listens = async || tokio::net::TcpStream::connect(("127.0.0.1", ports[1])).await.is_ok();
     // Its first start takes more than a minute on a busy machine.
-    wait::until_within("RabbitMQ listens", Duration::from_secs(300), listens).await;
+    wait::until_within("RabbitMQ listens", Duration::from_mins(5), listens).await;
     let login = format!("tls: true, ca_file: {TLS}/ca.crt, user: store, password_file: secret-key");
     let written =
         start_and_write(site, "amqp", &format!("servers: ['127.0.0.1:{}'], routing_key: events, {login}", ports[1]))

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::process::Command;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-const SCRIPT_TIMEOUT: Duration = Duration::from_secs(300);
+const SCRIPT_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Runs a script from this directory with the administrator's keys, expects success, and returns its output.
 async fn run(store: &Store, interpreter: &str, script: &str) -> String {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::time::Duration;
 
 /// Longer than anything here takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns the JSON that a command prints.
 async fn json(site: &Site, args: &[&str]) -> serde_json::Value {

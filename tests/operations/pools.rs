@@ -20,7 +20,7 @@ use std::time::Duration;
 use storage_api::{PoolList, PoolReport};
 use storage_object::pools::PoolState;
 
-const DEADLINE: Duration = Duration::from_secs(180);
+const DEADLINE: Duration = Duration::from_mins(3);
 
 /// Runs a command line in a directory, checks its exit code and returns its output.
 async fn isthmus(dir: &Path, line: &str, code: i32) -> String {

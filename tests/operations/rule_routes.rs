@@ -11,7 +11,7 @@ use std::time::Duration;
 use test_support::api_server::Mock;
 
 const RULE: &str = "ReplicationRule";
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]

@@ -4,6 +4,7 @@ use crate::harness::rewrite;
 use crate::integrations::events::until;
 use crate::operations::commands::ended;
 use bytes::Bytes;
+use std::assert_matches;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_site_checks_its_tiers_and_sets_rules_that_name_them() {
@@ -18,7 +19,7 @@ async fn a_site_checks_its_tiers_and_sets_rules_that_name_them() {
     site.start().await;
     let troubles = async || site.status().await.ok().and_then(|report| report.store).unwrap_or_default().tier_troubles;
     until("the status names the tier", site, async || !troubles().await.is_empty()).await;
-    assert!(matches!(&troubles().await[..], [one] if one.contains("WRONG") && one.contains("TargetBucketNotFound")));
+    assert_matches!(&troubles().await[..], [one] if one.contains("WRONG") && one.contains("TargetBucketNotFound"));
     let canaries = there.list_object_versions().bucket(BUCKET).prefix("fra/").send().await.unwrap();
     assert_eq!((canaries.versions().len(), canaries.delete_markers().len()), (1, 1), "written, read and deleted");
 

@@ -13,7 +13,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 use storage_core::clock::{Clock, SystemClock};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 const KEY: &str = "a-key-that-nobody-shows";
 
 /// The whole way of a change, as the two sites tell it, behind the name of its request.

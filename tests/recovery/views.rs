@@ -360,7 +360,7 @@ async fn a_view_says_what_it_lacks_and_the_status_how_far_the_history_reaches() 
     }
     for (time, expected) in [(untagged, true), (moment().await, false)] {
         let view = client(fra, &key(fra, &format!("key add --bucket data --at {time}")).await).await;
-        let signing = PresigningConfig::expires_in(std::time::Duration::from_secs(60)).unwrap();
+        let signing = PresigningConfig::expires_in(std::time::Duration::from_mins(1)).unwrap();
         let url = view.get_object().bucket(BUCKET).key("tagged").presigned(signing).await.unwrap();
         let head = format!("GET {}", url.uri().strip_prefix(&fra.endpoint).unwrap());
         let response = harness::http::send(harness::local(fra.s3_port), &head, "").await.unwrap();

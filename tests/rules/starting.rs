@@ -6,6 +6,7 @@ use isthmus_replicator::inbound::read::neighbour::Neighbours;
 use isthmus_replicator::outbound::refill::DeclaredLoss;
 use isthmus_replicator::sharing::site_sync::SiteSync;
 use isthmus_report::Code;
+use std::assert_matches;
 use std::sync::Arc;
 use storage_object::{Error, Objects};
 use test_support::pair::{document, objects_with};
@@ -45,12 +46,12 @@ async fn before_its_check_for_data_loss_a_site_is_not_healthy_and_calls_no_key_m
 
     assert!(is_starting(), "{:?}", replicator.report().findings());
     assert!(world.fra.reader.is_incomplete());
-    assert!(matches!(read_absent_key(&world.fra, LOGS).await, Error::Incomplete));
+    assert_matches!(read_absent_key(&world.fra, LOGS).await, Error::Incomplete);
 
     let _running = run(&replicator, &neighbours).await;
     assert!(!is_starting());
     assert!(!world.fra.reader.is_incomplete());
-    assert!(matches!(read_absent_key(&world.fra, LOGS).await, Error::NoSuchKey));
+    assert_matches!(read_absent_key(&world.fra, LOGS).await, Error::NoSuchKey);
 }
 
 /// Returns what a read gets at a site that has lost data, and has yet to list its shared buckets.
@@ -71,10 +72,10 @@ async fn read_after_loss(world: &World) -> Error {
 async fn after_a_loss_no_key_is_missing_until_the_shared_buckets_are_known() {
     let world = World::new().await;
     let unshared = read_after_loss(&world).await;
-    assert!(matches!(unshared, Error::NoSuchKey), "no peer can hold the key: {unshared}");
+    assert_matches!(unshared, Error::NoSuchKey, "no peer can hold the key: {unshared}");
 
     let spec = "  siteRef: {name: fra}\n  peers: [{name: ams}]";
     world.folder.write("fra", "all.yaml", &document("SiteReplication", "all", spec));
     let shared = read_after_loss(&world).await;
-    assert!(matches!(shared, Error::Incomplete), "ams may hold the key: {shared}");
+    assert_matches!(shared, Error::Incomplete, "ams may hold the key: {shared}");
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-const READ_WAIT_MAX: Duration = Duration::from_secs(120);
+const READ_WAIT_MAX: Duration = Duration::from_mins(2);
 
 /// Returns the status of a GET, or `None` if the site does not answer.
 async fn status_of_get(s3: &Client, bucket: &str, key: &str) -> Option<u16> {

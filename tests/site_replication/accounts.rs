@@ -335,7 +335,7 @@ async fn ten_thousand_keys_are_shared_and_stored() {
     share(fra, &["ams"]);
     share(ams, &["fra"]);
     let last = ams.client("key-999-9", SECRET);
-    wait::until_within("the keys arrive", Duration::from_secs(120), async || may_read(&last).await == Some(true)).await;
+    wait::until_within("the keys arrive", Duration::from_mins(2), async || may_read(&last).await == Some(true)).await;
     eprintln!("10,000 keys arrived in {:?}", began.elapsed());
     sites.until_in_sync().await;
     for number in 0..5 {

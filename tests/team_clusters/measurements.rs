@@ -77,5 +77,5 @@ async fn time_until_a_thousand_buckets_are_ready_and_idle() {
     // The size and lag of this many Buckets are written at most every 100 s.
     until_idle(&clusters, 120).await;
     println!("the site uses {} MiB", clusters.sites.all[0].memory_mib("VmRSS"));
-    assert!(times[0] < Duration::from_secs(60));
+    assert!(times[0] < Duration::from_mins(1));
 }

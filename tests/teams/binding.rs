@@ -383,7 +383,7 @@ async fn a_thousand_claims_bind_at_two_sites_within_a_minute() {
         until_count(site, 1000, |row| row["claim"]["reason"] == "Bound").await;
     }
     eprintln!("bound after {:?}", began.elapsed());
-    assert!(began.elapsed() < Duration::from_secs(60));
+    assert!(began.elapsed() < Duration::from_mins(1));
     for site in &sites.all {
         until_count(site, 1000, |row| row["replication"]["is_healthy"] == true).await;
     }

@@ -27,7 +27,7 @@ async fn a_version_deleted_at_the_peer_is_reported_and_not_counted_as_replicated
             break headline;
         }
     };
-    let verdict = async || tokio::time::timeout(Duration::from_secs(60), verdict()).await.expect("the peer responds");
+    let verdict = async || tokio::time::timeout(Duration::from_mins(1), verdict()).await.expect("the peer responds");
     assert!(verdict().await.starts_with("THERE"));
 
     world.ams.operations.delete(BUCKET, "key", Some(oldest.id), Conditions::default(), false).await.unwrap();

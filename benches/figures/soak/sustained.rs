@@ -8,7 +8,7 @@ use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-const PERIOD: Duration = Duration::from_secs(60);
+const PERIOD: Duration = Duration::from_mins(1);
 
 /// The load on both sites in one period.
 #[derive(Serialize)]

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The bucket that is neither versioned nor replicated.
 const UNVERSIONED: &str = "unversioned";
 /// An operation that takes longer has failed.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// The size of a part of a multipart upload. Larger objects are uploaded in parts.
 const PART_BYTES: usize = 6 << 20;
 /// The number of keys in a full page of a listing.

@@ -347,12 +347,13 @@ fn unexpected(answer: &[u8], from: &str) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn a_refusal_becomes_an_error_that_names_the_peer() {
         let refusal = br#"{"refused":"fra is suspended at ams"}"#;
         let error = read(refusal, "ams").unwrap_err();
-        assert!(matches!(error, Error::RefusedByPeer { .. }), "{error:?}");
+        assert_matches!(error, Error::RefusedByPeer { .. });
         assert_eq!(error.to_string(), "ams says: fra is suspended at ams");
     }
 }

@@ -18,7 +18,7 @@ pub const BUCKET: &str = "orders";
 
 /// Awaits the future `fact` and returns its output. Panics if it does not finish within a generous timeout.
 pub async fn within<T>(fact: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(60), fact).await.expect("the fact within a minute")
+    tokio::time::timeout(Duration::from_mins(1), fact).await.expect("the fact within a minute")
 }
 
 /// Creates four in-memory drives for 2+2 erasure coding.

@@ -10,7 +10,7 @@ use storage_object::migration::{
 };
 
 /// The inactivity timeout for a copy, a batch of deletes or the completion of an upload, which can take minutes.
-const SLOW_OPERATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const SLOW_OPERATION_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// Describes a bucket of an S3 endpoint as the source of a migration.
 pub fn old_bucket(endpoint: &Endpoint, bucket: &str) -> OldBucket {

@@ -10,6 +10,7 @@ use crate::fixture::{BUCKET, body, complete, objects, within};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_model::version::{Origin, Purges, Version, VersionId, VersionKind};
@@ -186,7 +187,7 @@ async fn a_version_comes_in_pieces_and_some_of_its_bytes_are_read(store: &dyn St
         let bytes = &whole[range.start as usize..range.end as usize];
         let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, bytes);
         let lie = pieces.put_piece(BUCKET, version.id, layout, number, crc ^ 1, body(bytes)).await;
-        assert!(matches!(lie, Err(Error::BadDigest(_))), "{lie:?}");
+        assert_matches!(lie, Err(Error::BadDigest(_)));
         pieces.put_piece(BUCKET, version.id, layout, number, crc, body(bytes)).await.unwrap();
     }
     assert_eq!(pieces.held_pieces(BUCKET, version.id, layout).await.unwrap(), [0, 2]);
@@ -230,20 +231,20 @@ async fn a_bucket_of_a_drill_is_made_written_and_removed_and_no_other(store: &dy
     let Some(client) = store.client() else { return };
     let name = "isthmus-drill-0123456789ab";
     client.make_bucket(name).await.unwrap();
-    assert!(matches!(client.make_bucket(name).await, Err(Error::BucketExists)));
+    assert_matches!(client.make_bucket(name).await, Err(Error::BucketExists));
     let put = client.put(name, "k", Bytes::from(vec![7; 1 << 20])).await.unwrap();
     assert_eq!(client.read(name, "k").await.unwrap().len(), 1 << 20);
     let marker = client.delete(name, "k").await.unwrap();
     assert!(client.read(name, "k").await.is_err());
     let held: Vec<_> = store.versions_of(name, "k").await.unwrap().iter().map(|v| v.id).collect();
     assert_eq!(held, [marker, put]);
-    assert!(matches!(client.put(name, "k", Bytes::from(vec![7; (1 << 20) + 1])).await, Err(Error::Invalid(_))));
+    assert_matches!(client.put(name, "k", Bytes::from(vec![7; (1 << 20) + 1])).await, Err(Error::Invalid(_)));
     for _ in 0..2 {
         client.remove_bucket(name).await.unwrap();
-        assert!(matches!(store.bucket(name).await, Err(Error::NoSuchBucket(_))));
+        assert_matches!(store.bucket(name).await, Err(Error::NoSuchBucket(_)));
     }
     for refused in [client.remove_bucket(BUCKET).await, client.put(BUCKET, "k", Bytes::new()).await.map(drop)] {
-        assert!(matches!(&refused, Err(Error::Invalid(why)) if why.contains(BUCKET)), "{refused:?}");
+        assert_matches!(&refused, Err(Error::Invalid(why)) if why.contains(BUCKET));
     }
 }
 
@@ -257,10 +258,10 @@ async fn a_body_that_breaks_leaves_nothing(store: &dyn Store) {
         peer.0.operations.put(BUCKET, "cut", NewObject::default(), body(&[1; 300_000])).await.unwrap().version;
     let layout = body(&[1; 200_000]).chain(stream::iter([Err(std::io::Error::other("cut on its way"))])).boxed();
     let err = store.apply_version(BUCKET, version.clone(), Some(layout), None).await.unwrap_err();
-    assert!(matches!(&err, Error::Body(why) if why.to_string().contains("cut on its way")), "{err:?}");
+    assert_matches!(&err, Error::Body(why) if why.to_string().contains("cut on its way"));
     let wrong = store.apply_version(BUCKET, version.clone(), Some(body(&[2; 300_000])), None).await;
-    assert!(matches!(wrong, Err(Error::BadDigest(_))), "{wrong:?}");
-    assert!(matches!(store.read_version(BUCKET, "cut", version.id).await, Err(Error::NoSuchVersion)));
+    assert_matches!(wrong, Err(Error::BadDigest(_)));
+    assert_matches!(store.read_version(BUCKET, "cut", version.id).await, Err(Error::NoSuchVersion));
     assert_eq!(copy(store, &peer, &version).await.unwrap(), Applied::Applied);
 }
 
@@ -273,17 +274,17 @@ async fn consumers_keep_their_cursor(store: &dyn Store) {
     store.deregister(BUCKET, "rule/ams").await.unwrap();
     store.deregister(BUCKET, "rule/ams").await.unwrap();
     let unknown = store.commit(BUCKET, "rule/ams", &second, &first).await;
-    assert!(matches!(unknown, Err(Error::Invalid(_))), "{unknown:?}");
+    assert_matches!(unknown, Err(Error::Invalid(_)));
 }
 
 async fn errors_say_what_they_are(store: &dyn Store, expires: bool) {
     let id = VersionId::from_bytes([9; 16]);
-    assert!(matches!(store.bucket("nowhere").await, Err(Error::NoSuchBucket(name)) if name == "nowhere"));
-    assert!(matches!(store.changes("nowhere", None, 1).await, Err(Error::NoSuchBucket(_))));
-    assert!(matches!(store.stretch("nowhere", "", None, 1).await, Err(Error::NoSuchBucket(_))));
+    assert_matches!(store.bucket("nowhere").await, Err(Error::NoSuchBucket(name)) if name == "nowhere");
+    assert_matches!(store.changes("nowhere", None, 1).await, Err(Error::NoSuchBucket(_)));
+    assert_matches!(store.stretch("nowhere", "", None, 1).await, Err(Error::NoSuchBucket(_)));
     assert!(store.bucket(BUCKET).await.unwrap().versioned);
     assert_eq!(store.stat(BUCKET, "nothing", id).await.unwrap(), None);
-    assert!(matches!(store.read_version(BUCKET, "nothing", id).await, Err(Error::NoSuchVersion)));
+    assert_matches!(store.read_version(BUCKET, "nothing", id).await, Err(Error::NoSuchVersion));
     assert_eq!(store.trouble(), None);
     if let Some(health) = store.health().await.unwrap() {
         assert_eq!(health.drives.iter().map(|d| d.slot).collect::<Vec<_>>(), [0, 1, 2, 3]);
@@ -293,8 +294,8 @@ async fn errors_say_what_they_are(store: &dyn Store, expires: bool) {
     }
     if expires {
         let foreign = Cursor(Bytes::from_static(b"of another store"));
-        assert!(matches!(store.changes(BUCKET, Some(&foreign), 1).await, Err(Error::Expired)));
-        assert!(matches!(store.backlog(BUCKET, Some(&foreign), &Interest::default()).await, Err(Error::Expired)));
+        assert_matches!(store.changes(BUCKET, Some(&foreign), 1).await, Err(Error::Expired));
+        assert_matches!(store.backlog(BUCKET, Some(&foreign), &Interest::default()).await, Err(Error::Expired));
     }
 }
 
@@ -303,7 +304,7 @@ async fn the_ordered_feed_crosses_the_network_and_other_stores_refuse_it() {
     let refused = RecoverableData(&*complete(Arc::new(twin::StoreTwin::new(BUCKET))))
         .set_order(BUCKET, "rule/ams", Setting::Ordered)
         .await;
-    assert!(matches!(refused, Err(Error::Invalid(_))), "{refused:?}");
+    assert_matches!(refused, Err(Error::Invalid(_)));
     let (served, peer) = (Served::start().await, peer().await);
     let store: Arc<dyn Store> = served.connect().await;
     store.register(BUCKET, "rule/ams", true).await.unwrap();

@@ -30,7 +30,7 @@ use verdict::{Lag, Verdict};
 /// Bucket that the demo writes to.
 pub const BUCKET: &str = "demo";
 /// How long the sites may take to agree after the last write.
-const CONVERGE: Duration = Duration::from_secs(120);
+const CONVERGE: Duration = Duration::from_mins(2);
 /// How often the lag of every link is sampled.
 const SAMPLE: Duration = Duration::from_millis(200);
 /// The number of steps that the demo of three sites prints.

@@ -26,7 +26,7 @@ use std::time::Duration;
 use storage_core::percent::{encode_component, encode_path};
 
 /// The longest lifetime that S3 allows for a presigned URL.
-const LINK_LIFETIME_MAX: Duration = Duration::from_secs(7 * 86_400);
+const LINK_LIFETIME_MAX: Duration = Duration::from_hours(168);
 
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum ObjectCommand {

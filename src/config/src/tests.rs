@@ -137,7 +137,7 @@ fn no_yaml_no_document_and_empty_names_are_refused() {
 fn the_slow_proof_rests_for_a_second_to_a_day() {
     let of = |text: &str| parse(Path::new("site.yaml"), &FULL.replace("rules_dir:", &format!("{text}\nrules_dir:")));
     assert_eq!(of("").unwrap().replicator.proof_pause, Duration::from_secs(5));
-    assert_eq!(of("proof_pause_seconds: 3600").unwrap().replicator.proof_pause, Duration::from_secs(3600));
+    assert_eq!(of("proof_pause_seconds: 3600").unwrap().replicator.proof_pause, Duration::from_hours(1));
     for wrong in ["0", "86401"] {
         let problems = of(&format!("proof_pause_seconds: {wrong}")).unwrap_err();
         assert!(problems.len() == 1 && problems[0].key == "proof_pause_seconds", "{problems:?}");

@@ -304,6 +304,7 @@ fn millis(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
     use storage_core::clock::ManualClock;
 
     #[tokio::test]
@@ -339,7 +340,7 @@ mod tests {
         let request = ClaimRequest { at_least: 0, lease: Duration::from_secs(15), patience: Duration::ZERO };
         let Claim::Owned { epoch } = journal.claim(&link, "me", request).await.unwrap() else { panic!("it is free") };
         journal.set_full(true);
-        assert!(matches!(journal.record(&link, epoch, &Record::default()).await, Err(Error::Full(_))));
+        assert_matches!(journal.record(&link, epoch, &Record::default()).await, Err(Error::Full(_)));
         assert_eq!(journal.load(&link, 10).await.unwrap(), (None, vec![]));
         journal.set_full(false);
         journal.record(&link, epoch, &Record::default()).await.unwrap();

@@ -2,6 +2,7 @@
 pub(crate) mod conformance;
 
 use super::*;
+use std::assert_matches;
 
 #[test]
 fn only_a_journal_that_did_not_answer_is_asked_again() {
@@ -20,5 +21,5 @@ fn epochs_rise_above_what_was_seen_up_to_the_highest_there_is() {
     for (current, at_least, next) in [(0, 0, 1), (4, 9, 9), (9, 4, 10), (last, 0, EPOCH_MAX)] {
         assert_eq!(next_epoch(current, at_least).unwrap(), next);
     }
-    assert!(matches!(next_epoch(EPOCH_MAX, 0), Err(Error::EpochTooHigh { .. })));
+    assert_matches!(next_epoch(EPOCH_MAX, 0), Err(Error::EpochTooHigh { .. }));
 }

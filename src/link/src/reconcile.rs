@@ -456,6 +456,7 @@ fn compare_by_id(here: &[Item], there: &[Item], differences: &mut Vec<Difference
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use std::assert_matches;
     use std::collections::BTreeMap;
 
     /// The versions of one side, each with its hash.
@@ -577,7 +578,7 @@ mod tests {
         let uncounted: Set = (0..6_000).map(|n| ((format!("key/{n:08}"), id(2)), None)).collect();
         let mut descent = listing();
         descent.items(items(&uncounted, &all), false).unwrap();
-        assert!(matches!(descent.ask(), Some(RangeQuestion::Digests(_))));
+        assert_matches!(descent.ask(), Some(RangeQuestion::Digests(_)));
         assert_eq!(run(&here, &uncounted, 1_000).0, expected(&here, &uncounted));
     }
 
@@ -586,7 +587,7 @@ mod tests {
         let here: Set = (0..2 * LEAF_ITEMS as u8).map(|n| (("busy".to_string(), id(n)), Some(7))).collect();
         let mut descent = Descent::new(KeyRange::default(), items(&here, &KeyRange::default()));
         descent.digests(&[Digest::default()]).unwrap();
-        assert!(matches!(descent.ask(), Some(RangeQuestion::Items { .. })), "a range ends at keys");
+        assert_matches!(descent.ask(), Some(RangeQuestion::Items { .. }), "a range ends at keys");
     }
 
     #[test]

@@ -12,6 +12,7 @@ pub(crate) use crate::fixture::settings;
 use crate::order::Mode;
 use bytes::Bytes;
 use proptest::prelude::*;
+use std::assert_matches;
 use storage_model::version::{Birth, Hlc, Order, Origin, VersionKind};
 
 pub(super) fn cursor(place: u64) -> Cursor {
@@ -230,7 +231,7 @@ fn commit_order_keeps_later_versions_behind_a_row() {
     let failed = Event::PushFailed { id: first[0], failure: Failure::Retryable(why("503")) };
     assert!(pushes(&link.step(0, failed)).is_empty());
     let again = link.step(400_000, Event::Tick);
-    assert!(matches!(&again[0], Action::Push { change: sent, .. } if *sent == change(1, "here")));
+    assert_matches!(&again[0], Action::Push { change: sent, .. } if *sent == change(1, "here"));
     assert_eq!(pushes(&link.step(400_000, applied(pushes(&again)[0]))).len(), 1);
 }
 

@@ -24,9 +24,9 @@ pub const BODY_BYTES_MAX: usize = 7 << 20;
 /// The most bytes of requests that are being handled, for all peers together.
 const HANDLED_BYTES_MAX: usize = 64 << 20;
 /// How long a handler may take.
-const HANDLER_MAX: Duration = Duration::from_secs(120);
+const HANDLER_MAX: Duration = Duration::from_mins(2);
 /// How long a poll may take, which includes its wait behind the data on a slow link.
-const POLL_MAX: Duration = Duration::from_secs(60);
+const POLL_MAX: Duration = Duration::from_mins(1);
 /// A peer's error message is cut off after this many characters.
 const MESSAGE_CHARS_MAX: usize = 2_000;
 /// The topics that wait while a peer is held, and how long they wait before they fail.

@@ -57,7 +57,7 @@ impl Default for Settings {
             windows: Windows { connection_bytes: 32 << 20, stream_bytes: 4 << 20, streams: 4096 },
             connections_max: 256,
             receives_max: 256,
-            lifetime: Duration::from_secs(3600),
+            lifetime: Duration::from_hours(1),
             drain: Duration::from_secs(10),
         }
     }

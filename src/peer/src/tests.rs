@@ -12,6 +12,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use isthmus_link::{Reason, Why};
 use rig::{Rig, accept_all, drain, object, outgoing, stalled, within};
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{Notify, Semaphore, mpsc};
@@ -217,7 +218,7 @@ async fn a_connection_cut_within_a_body_is_an_error_on_both_ends() {
     assert!(pushed.unwrap_err().is_peer_gone());
     assert_eq!(heard, std::io::ErrorKind::UnexpectedEof);
     assert!(within(line.push(object("after", 1))).await.unwrap_err().is_peer_gone());
-    assert!(matches!(within(line.closed()).await, Ended::Closed | Ended::Io(_)));
+    assert_matches!(within(line.closed()).await, Ended::Closed | Ended::Io(_));
 }
 
 #[tokio::test]
@@ -244,7 +245,7 @@ async fn a_push_dropped_half_way_hurts_no_other() {
     while cut < 20 {
         let (key, ack) = within(reports.recv()).await.unwrap();
         if key.starts_with("dropped") {
-            assert!(matches!(ack, Ack::Retry { .. }), "{key} was taken for whole");
+            assert_matches!(ack, Ack::Retry { .. }, "{key} was taken for whole");
             cut += 1;
         }
     }
@@ -271,10 +272,10 @@ async fn a_body_that_cannot_be_read_is_told_to_both_ends() {
         version
     };
     let large = within(line.push(broken("large", 8 * MIB))).await;
-    assert!(matches!(large, Err(super::client::Error::Body(_))), "{large:?}");
-    assert!(matches!(within(reports.recv()).await.unwrap(), Ack::Retry { .. }));
+    assert_matches!(large, Err(super::client::Error::Body(_)));
+    assert_matches!(within(reports.recv()).await.unwrap(), Ack::Retry { .. });
     let small = within(line.push(broken("small", MIB))).await;
-    assert!(matches!(small, Err(super::client::Error::Body(_))), "{small:?}");
+    assert_matches!(small, Err(super::client::Error::Body(_)));
     assert_eq!(within(line.push(object("next", 10))).await.unwrap(), Ack::Applied);
 }
 
@@ -320,7 +321,7 @@ async fn a_site_that_stops_says_goodbye_and_finishes_what_is_under_way() {
     };
     let (under_way, ()) = within(async { tokio::join!(line.push(object("under way", 10)), stopping) }).await;
     assert_eq!(under_way.unwrap(), Ack::Applied);
-    assert!(matches!(within(line.closed()).await, Ended::Goodbye(_)));
+    assert_matches!(within(line.closed()).await, Ended::Goodbye(_));
     drop(line);
     rig.tasks.close();
     within(rig.tasks.wait()).await;

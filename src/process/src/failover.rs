@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 const LEASE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a replicator without a journal of its own waits for one that has the site's.
-const EARLIER_JOURNAL_WAIT: Duration = Duration::from_secs(300);
+const EARLIER_JOURNAL_WAIT: Duration = Duration::from_mins(5);
 /// The address at which the other replicators reach this one, if it is not that of the default route.
 const ADDRESS_VARIABLE: &str = "ISTHMUS_POD_IP";
 

@@ -190,6 +190,7 @@ fn check_origin(peer: &PeerDoc, grant: &Grant, origin: &str, relayed: bool) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     fn peer(grants: Vec<Grant>) -> PeerDoc {
         PeerDoc { inbound: grants, ..PeerDoc::bare("ams") }
@@ -224,13 +225,13 @@ mod tests {
         let refused = |facts: Facts<'_>| may(&p, &facts).unwrap_err();
         assert_eq!(may(&p, &PUT), Ok(()));
         assert_eq!(may(&p, &Facts { is_delete_marker: true, ..PUT }), Ok(()));
-        assert!(matches!(refused(Facts { bucket: "logs2", ..PUT }), Refusal::Bucket { .. }));
-        assert!(matches!(refused(Facts { key: "ams", ..PUT }), Refusal::Prefix { .. }));
-        assert!(matches!(refused(Facts { key: "fra/ams/1", ..PUT }), Refusal::Prefix { .. }));
-        assert!(matches!(refused(Facts { is_purge: true, ..PUT }), Refusal::VersionDeletes { .. }));
+        assert_matches!(refused(Facts { bucket: "logs2", ..PUT }), Refusal::Bucket { .. });
+        assert_matches!(refused(Facts { key: "ams", ..PUT }), Refusal::Prefix { .. });
+        assert_matches!(refused(Facts { key: "fra/ams/1", ..PUT }), Refusal::Prefix { .. });
+        assert_matches!(refused(Facts { is_purge: true, ..PUT }), Refusal::VersionDeletes { .. });
         let no_deletes = peer(vec![Grant { deletes: false, version_deletes: true, ..grant(&[]) }]);
         let marker = may(&no_deletes, &Facts { is_delete_marker: true, ..PUT });
-        assert!(matches!(marker, Err(Refusal::Deletes { .. })));
+        assert_matches!(marker, Err(Refusal::Deletes { .. }));
         assert_eq!(may(&no_deletes, &Facts { is_purge: true, ..PUT }), Ok(()));
     }
 
@@ -262,25 +263,25 @@ mod tests {
         let may_return = |listed: &[&str], facts: &Facts<'_>| may(&returning(&peer(vec![grant(listed)]), "fra"), facts);
         assert_eq!(may_return(&[], &returned), Ok(()));
         assert!(may(&peer(vec![grant(&[])]), &returned).is_err(), "at other times it may not");
-        assert!(matches!(may_return(&[], &Facts { origins: &["nyc"], ..returned }), Err(Refusal::Origin { .. })));
-        assert!(matches!(may_return(&["ams"], &returned), Err(Refusal::Origin { .. })), "the list means what it says");
+        assert_matches!(may_return(&[], &Facts { origins: &["nyc"], ..returned }), Err(Refusal::Origin { .. }));
+        assert_matches!(may_return(&["ams"], &returned), Err(Refusal::Origin { .. }), "the list means what it says");
         assert_eq!(may_return(&["*"], &returned), Ok(()));
-        assert!(matches!(may_return(&[], &Facts { is_purge: true, ..returned }), Err(Refusal::VersionDeletes { .. })));
-        assert!(matches!(may_return(&[], &Facts { key: "fra/1", ..returned }), Err(Refusal::Prefix { .. })));
+        assert_matches!(may_return(&[], &Facts { is_purge: true, ..returned }), Err(Refusal::VersionDeletes { .. }));
+        assert_matches!(may_return(&[], &Facts { key: "fra/1", ..returned }), Err(Refusal::Prefix { .. }));
     }
 
     #[test]
     fn documents_need_a_grant_of_their_own_and_a_policy_is_never_taken() {
         let refused = |p: &PeerDoc, travels, origin, relayed| may_document(p, "logs", travels, origin, relayed).err();
         let closed = peer(vec![grant(&[])]);
-        assert!(matches!(refused(&closed, true, "ams", false), Some(Refusal::Documents { .. })));
+        assert_matches!(refused(&closed, true, "ams", false), Some(Refusal::Documents { .. }));
         let open = peer(vec![Grant { documents: true, ..grant(&["ams", "nyc"]) }]);
         assert_eq!(refused(&open, true, "ams", false), None);
-        assert!(matches!(refused(&open, false, "ams", false), Some(Refusal::Policy { .. })));
-        assert!(matches!(refused(&open, true, "nyc", false), Some(Refusal::NotRelayed { .. })));
+        assert_matches!(refused(&open, false, "ams", false), Some(Refusal::Policy { .. }));
+        assert_matches!(refused(&open, true, "nyc", false), Some(Refusal::NotRelayed { .. }));
         assert_eq!(refused(&open, true, "nyc", true), None);
-        assert!(matches!(refused(&open, true, "sfo", true), Some(Refusal::Origin { .. })));
-        assert!(matches!(refused(&peer(vec![]), true, "ams", false), Some(Refusal::Bucket { .. })));
+        assert_matches!(refused(&open, true, "sfo", true), Some(Refusal::Origin { .. }));
+        assert_matches!(refused(&peer(vec![]), true, "ams", false), Some(Refusal::Bucket { .. }));
     }
 
     #[test]

@@ -122,6 +122,7 @@ mod tests {
     use futures::StreamExt;
     use http_body_util::StreamBody;
     use hyper::body::Frame;
+    use std::assert_matches;
 
     fn body(chunks: &[&[u8]]) -> MessageReader<impl HttpBody<Data = Bytes, Error = std::io::Error> + Unpin + use<>> {
         let chunks: Vec<_> = chunks.iter().map(|c| Ok(Frame::data(Bytes::copy_from_slice(c)))).collect();
@@ -149,8 +150,8 @@ mod tests {
     async fn cut_and_oversized_messages_are_refused() {
         let whole = framed(b"message");
         for cut in 1..whole.len() {
-            assert!(matches!(body(&[&whole[..cut]]).message().await, Err(Error::Body(_))), "cut at {cut}");
+            assert_matches!(body(&[&whole[..cut]]).message().await, Err(Error::Body(_)), "cut at {cut}");
         }
-        assert!(matches!(body(&[&[0xff; 8]]).message().await, Err(Error::Invalid(_))));
+        assert_matches!(body(&[&[0xff; 8]]).message().await, Err(Error::Invalid(_)));
     }
 }

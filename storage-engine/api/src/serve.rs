@@ -60,7 +60,7 @@ pub const FRAME_BYTES: u32 = 64 << 10;
 pub const KEEP_ALIVE: Duration = Duration::from_secs(5);
 pub const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Age at which a connection is closed; callers replace theirs earlier.
-const LIFETIME: Duration = Duration::from_secs(3600);
+const LIFETIME: Duration = Duration::from_hours(1);
 /// How long a replicator's poll for proxied reads waits before it returns empty.
 const WANTED_MAX: Duration = Duration::from_secs(30);
 

@@ -45,7 +45,7 @@ pub const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(70);
 const POOLS_WAIT_MAX: Duration = Duration::from_secs(130);
 /// How long another node must be better connected before it gets the role, and how long that is remembered.
 const WORSE_LINKS_MAX: Duration = Duration::from_secs(4);
-const YIELD_REMEMBERED: Duration = Duration::from_secs(600);
+const YIELD_REMEMBERED: Duration = Duration::from_mins(10);
 
 /// This node as the primary of one term.
 pub struct Primary {

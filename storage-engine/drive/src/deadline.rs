@@ -224,6 +224,7 @@ pub(crate) fn empty_read() -> DriveRequest {
 mod tests {
     use super::*;
     use futures::FutureExt;
+    use std::assert_matches;
     use std::future::{pending, ready};
 
     fn never() -> impl Future<Output = Result<(), RequestError>> {
@@ -239,12 +240,12 @@ mod tests {
             assert!((&mut read).now_or_never().is_none() && (&mut long).now_or_never().is_none());
             assert!(!monitor.tick().has_expired);
         }
-        assert!(matches!(read.now_or_never(), Some(Err(RequestError::Unreachable { .. }))));
+        assert_matches!(read.now_or_never(), Some(Err(RequestError::Unreachable { .. })));
         assert!((&mut long).now_or_never().is_none());
         monitor.set(Responsiveness { hung: Some("silent".into()), ..Responsiveness::default() });
         assert!(monitor.tick().has_expired);
-        assert!(matches!(long.now_or_never(), Some(Err(RequestError::Unreachable { .. }))));
-        assert!(matches!(monitor.run(Kind::Read, ready(Ok(()))).now_or_never(), Some(Err(_))));
+        assert_matches!(long.now_or_never(), Some(Err(RequestError::Unreachable { .. })));
+        assert_matches!(monitor.run(Kind::Read, ready(Ok(()))).now_or_never(), Some(Err(_)));
     }
 
     #[test]

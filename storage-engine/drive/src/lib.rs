@@ -70,7 +70,7 @@ pub type Lsn = u64;
 
 /// The longest pause of background work, whose pauses are a multiple of a step's duration. One stalled step could
 /// otherwise stop it for hours.
-pub const REST_MAX: std::time::Duration = std::time::Duration::from_secs(60);
+pub const REST_MAX: std::time::Duration = std::time::Duration::from_mins(1);
 
 /// An error that a drive reports. For a write, it means that the outcome is unknown.
 #[derive(Debug, thiserror::Error)]

@@ -107,7 +107,7 @@ mod tests {
         let (queue, inbox) = queue();
         let committer = tokio::task::spawn_blocking(move || {
             let begun = std::time::Instant::now();
-            while let Ok(CommitMessage::Close(done)) = inbox.wait(Duration::from_secs(60)) {
+            while let Ok(CommitMessage::Close(done)) = inbox.wait(Duration::from_mins(1)) {
                 let _ = done.send(());
             }
             begun.elapsed()
@@ -118,6 +118,6 @@ mod tests {
             answered.await.unwrap();
         }
         drop(queue);
-        assert!(committer.await.unwrap() < Duration::from_secs(60));
+        assert!(committer.await.unwrap() < Duration::from_mins(1));
     }
 }

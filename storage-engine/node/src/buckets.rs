@@ -246,6 +246,6 @@ mod tests {
             stop.cancel();
         };
         let both = async { tokio::join!(node.run(stop.clone()), applied) };
-        tokio::time::timeout(Duration::from_secs(60), both).await.expect("it is applied").0.unwrap();
+        tokio::time::timeout(Duration::from_mins(1), both).await.expect("it is applied").0.unwrap();
     }
 }

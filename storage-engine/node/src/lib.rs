@@ -42,7 +42,7 @@ use tokio_util::sync::CancellationToken;
 pub use volumes::OpenOptions;
 
 /// How often the file of the master keys is read again.
-const KEYS_INTERVAL: Duration = Duration::from_secs(60);
+const KEYS_INTERVAL: Duration = Duration::from_mins(1);
 /// How often the master key file is read again while there is a problem with the keys.
 const KEYS_RETRY: Duration = Duration::from_secs(3);
 

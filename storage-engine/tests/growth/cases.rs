@@ -2,6 +2,7 @@
 use super::delayed::{GATE, Gate};
 use super::rig::{LARGE, PLAIN, Rig, VERSIONED, block_on, body, format};
 use crate::tier::{MOVE_ALL, MemoryTier};
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -125,7 +126,7 @@ async fn a_full_store_takes_a_pool_and_all_its_keys_work_again() {
         rig.put(PLAIN, key, 1).await;
     }
     rig.set_free(1, Some(0));
-    assert!(matches!(rig.put_with(PLAIN, "overwritten", 2, NewObject::default()).await, Err(Error::Full)));
+    assert_matches!(rig.put_with(PLAIN, "overwritten", 2, NewObject::default()).await, Err(Error::Full));
     rig.add(2, 2).await;
     rig.put(PLAIN, "overwritten", LARGE).await;
     let new = rig.put(VERSIONED, "k", 2).await.id;
@@ -136,11 +137,9 @@ async fn a_full_store_takes_a_pool_and_all_its_keys_work_again() {
     rig.delete(PLAIN, "deleted", None).await.unwrap();
     assert_eq!(rig.homes(VERSIONED, "k").await, [(old, 1), (new, 2)]);
     assert_eq!(rig.homes(PLAIN, "overwritten").await, [(VersionId::NULL, 2)]);
-    assert!(matches!(rig.objects.pools.drain_pool(2).await, Err(Error::Conflict(why)) if why.contains("0 MiB free")));
+    assert_matches!(rig.objects.pools.drain_pool(2).await, Err(Error::Conflict(why)) if why.contains("0 MiB free"));
     rig.drain(1).await;
-    assert!(
-        matches!(rig.objects.pools.drain_pool(2).await, Err(Error::Conflict(why)) if why.contains("only active pool"))
-    );
+    assert_matches!(rig.objects.pools.drain_pool(2).await, Err(Error::Conflict(why)) if why.contains("only active pool"));
     assert_eq!(rig.get(PLAIN, "overwritten", None).await.unwrap(), Some(LARGE));
     assert_eq!(rig.list(PLAIN, false, 9).await.unwrap().len(), 2);
 }
@@ -247,7 +246,7 @@ async fn locked_and_tiered_versions_move_away_and_back() {
     rig.collect().await;
     assert!(objects.reader.open(PLAIN, "cold", None).await.unwrap().cold.is_some());
     assert_eq!(rig.get(PLAIN, "cold", None).await.unwrap(), Some(LARGE));
-    assert!(matches!(rig.delete("locked", "k", Some(held)).await, Err(Error::Guarded(_))));
+    assert_matches!(rig.delete("locked", "k", Some(held)).await, Err(Error::Guarded(_)));
     assert_eq!(rig.get("locked", "k", None).await.unwrap(), Some(LARGE));
     let used = rig.pools[&1].sets[0][0].0.disk().used();
     assert!(used < 2 << 20, "one shard of 1.2 MB is left, and not {used} bytes");
@@ -276,7 +275,7 @@ async fn another_site_cannot_send_a_stub_or_hide_an_event() {
     let (mut version, end) = (rig.put(VERSIONED, "k", 0).await, rig.objects.feed.end());
     version.key = "other".into();
     let apply = |version| rig.objects.replicas.apply(VERSIONED, version, None, Some("moved".into()));
-    assert!(matches!(apply(version.to_stub()).await, Err(Error::Invalid(_))));
+    assert_matches!(apply(version.to_stub()).await, Err(Error::Invalid(_)));
     apply(version.clone()).await.unwrap();
     let batch = rig.objects.feed.changes(VERSIONED, Some(&end), 9).await.unwrap();
     assert!(batch.events.iter().any(|event| event.version == version));

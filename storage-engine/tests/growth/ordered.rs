@@ -193,7 +193,7 @@ impl World {
         self.rig.step().await.unwrap();
         let collector = Collector::with_grace(self.rig.objects.clone(), Duration::ZERO);
         collector.clean().await.unwrap();
-        Expirer::new(self.rig.objects.clone()).take_turns(Duration::from_secs(60)).await.unwrap();
+        Expirer::new(self.rig.objects.clone()).take_turns(Duration::from_mins(1)).await.unwrap();
         collector.collect().await.unwrap();
     }
 

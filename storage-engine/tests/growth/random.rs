@@ -7,6 +7,7 @@
 //! - A deleted version stays deleted, even if another site sends it again.
 use super::rig::{PLAIN, Rig, VERSIONED, block_on, body, bytes_of, format, value_of};
 use futures::future::join_all;
+use std::assert_matches;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -91,7 +92,7 @@ impl World {
     /// Only a busy or damaged store may refuse a request.
     fn tolerate<T>(&self, outcome: Result<T, Error>) {
         if let Err(error) = outcome {
-            assert!(matches!(error, Error::Unavailable(_)), "{error}");
+            assert_matches!(error, Error::Unavailable(_), "{error}");
             self.had_faults.set(true);
         }
     }

@@ -17,7 +17,7 @@ use storage_object::{Body, Collector, Error, Healer, ListQuery, NewObject, Objec
 pub const VERSIONED: &str = "versioned";
 pub const PLAIN: &str = "plain";
 /// Longest time to wait for something that must happen.
-pub const DEADLINE: Duration = Duration::from_secs(120);
+pub const DEADLINE: Duration = Duration::from_mins(2);
 
 pub type Disks = Vec<Vec<Arc<MemoryDisk>>>;
 

@@ -2,6 +2,7 @@
 use super::*;
 use base64::Engine as _;
 use futures::future::join_all;
+use std::assert_matches;
 use storage_model::version::Encryption;
 use storage_object::execute_recovery_window;
 use storage_object::{Conditions, Quota};
@@ -34,7 +35,7 @@ fn concurrent_overwrites_are_all_kept_and_a_refused_one_keeps_nothing() {
         join_all((0..12).map(|value| rig.put(PLAIN, "k", value))).await;
         let conditions = Conditions { if_none_match: Some("*".into()), ..Default::default() };
         let refused = rig.put_with(PLAIN, "k", 12, NewObject { conditions, ..Default::default() }).await;
-        assert!(matches!(refused, Err(Error::PreconditionFailed(_))), "{refused:?}");
+        assert_matches!(refused, Err(Error::PreconditionFailed(_)));
         assert_eq!(rig.recoverable(PLAIN).await.unwrap().versions, 11);
         rig.delete(PLAIN, "k", None).await.unwrap();
         let mut kept = rig.kept(PLAIN).await;
@@ -114,7 +115,7 @@ fn a_deleted_bucket_frees_its_name_and_returns_with_its_settings_and_encrypted_d
         assert_eq!(Vec::from_iter(all.iter().map(|it| it.deleted_millis.is_some())), [true, false]);
         let revive =
             Request::Revive { bucket: VERSIONED.into(), incarnation: all[0].id.clone(), as_of_millis: u64::MAX };
-        assert!(matches!(execute_recovery_window(&rig.objects, revive.clone()).await, Err(Error::BucketExists)));
+        assert_matches!(execute_recovery_window(&rig.objects, revive.clone()).await, Err(Error::BucketExists));
 
         rig.objects.bucket_admin.delete_bucket(VERSIONED).await.unwrap();
         rig.pass_days(DAYS - 1).await;
@@ -152,7 +153,7 @@ fn deletes_free_the_quota_until_the_limit_and_a_full_store_can_be_freed() {
         assert!(refused.contains("`isthmus bucket free versioned`"), "{refused}");
 
         rig.set_free(1, Some(16 << 20));
-        assert!(matches!(rig.put_with(PLAIN, "new", 3, NewObject::default()).await, Err(Error::Full)));
+        assert_matches!(rig.put_with(PLAIN, "new", 3, NewObject::default()).await, Err(Error::Full));
         rig.delete(PLAIN, "k", None).await.unwrap();
         let before = rig.objects.now_millis();
         for dry_run in [true, false] {

@@ -1,5 +1,6 @@
 //! Tests what the history says about an earlier time: expiry, changed windows, tags and settings.
 use super::*;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use storage_model::version::guard::RetentionMode;
 use storage_object::bucket::lock::{DefaultRetention, Period};
@@ -195,10 +196,10 @@ fn a_full_store_takes_a_restore_and_account_changes_until_their_share_of_the_res
 
         // The reserve of these drives is 512 MiB.
         rig.set_free(1, Some(300 << 20));
-        assert!(matches!(restore(&originals[0]).await, Err(Error::Full)));
+        assert_matches!(restore(&originals[0]).await, Err(Error::Full));
 
         rig.set_free(1, Some(400 << 20));
-        assert!(matches!(rig.put_with(VERSIONED, "new", 3, NewObject::default()).await, Err(Error::Full)));
+        assert_matches!(rig.put_with(VERSIONED, "new", 3, NewObject::default()).await, Err(Error::Full));
         for original in &originals {
             assert_eq!(restore(original).await.unwrap(), Restored::Written, "{}", original.key);
         }
@@ -213,7 +214,7 @@ fn a_full_store_takes_a_restore_and_account_changes_until_their_share_of_the_res
         };
         accounts.carry_out(add("ann")).await.unwrap();
         rig.set_free(1, Some(300 << 20));
-        assert!(matches!(accounts.carry_out(add("bob")).await, Err(Error::Full)));
+        assert_matches!(accounts.carry_out(add("bob")).await, Err(Error::Full));
     });
 }
 

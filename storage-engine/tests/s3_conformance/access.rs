@@ -1,5 +1,6 @@
 //! Tests of authentication, and of the headers and errors that all responses share.
 use crate::client::{Call, Store, settings};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::clock::SystemClock;
@@ -75,7 +76,7 @@ async fn a_wrong_signature_is_explained_with_all_its_causes() {
     let mut wrong = Call::new("GET", "/box/k");
     wrong.access_key = "nobody".into();
     let messages = store.call(wrong).await.expect(403).all("Message");
-    assert!(matches!(&messages[..], [one] if one.contains("valid only at another site")), "{messages:?}");
+    assert_matches!(&messages[..], [one] if one.contains("valid only at another site"), "{messages:?}");
 }
 
 #[tokio::test]

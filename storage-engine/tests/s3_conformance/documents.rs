@@ -1,6 +1,7 @@
 //! Tests of bucket configurations (CORS, lifecycle, policy, tags): they are returned as they were set, and rejected
 //! where AWS S3 rejects them.
 use crate::client::{Answer, Call, Store};
+use std::assert_matches;
 
 const CORS: &str = "<CORSConfiguration><CORSRule><AllowedOrigin>https://*.example.org</AllowedOrigin>\
     <AllowedMethod>GET</AllowedMethod><AllowedMethod>PUT</AllowedMethod><AllowedHeader>*</AllowedHeader>\
@@ -33,10 +34,10 @@ async fn documents_are_kept_as_they_were_set_over_a_restart_and_gone_once_remove
     set(&store, "cors", CORS).await.expect(200);
     set(&store, "lifecycle", LIFECYCLE).await.expect(200);
     let status = set(&store, "policy", POLICY).await.status;
-    assert!(matches!(status, 200 | 204), "{status}");
+    assert_matches!(status, 200 | 204, "{status}");
     let tags = "<Tagging><TagSet><Tag><Key>a=b</Key><Value>c @ d</Value></Tag></TagSet></Tagging>";
     let status = set(&store, "tagging", tags).await.status;
-    assert!(matches!(status, 200 | 204), "{status}");
+    assert_matches!(status, 200 | 204, "{status}");
     let store = store.restart().await;
     let cors = shown(&store, "cors").await.expect(200);
     assert_eq!(cors.all("AllowedMethod"), ["GET", "PUT"]);

@@ -3,6 +3,7 @@ use crate::client::{Answer, Call, Store, etag};
 use crate::s3_conformance::lifecycles::Days;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use storage_object::{BodyClaims, Error, NewObject, Quota};
@@ -145,7 +146,7 @@ async fn a_body_of_unknown_size_is_cut_off_at_the_quota() {
         days.objects.operations.upload_part("box", "large", &upload, 1, BodyClaims::default(), body()).await.map(drop);
     for refused in [object, part] {
         let Err(Error::Body(cause)) = refused else { panic!("{refused:?}") };
-        assert!(matches!(cause.downcast::<Error>(), Ok(Error::QuotaReached(_))));
+        assert_matches!(cause.downcast::<Error>(), Ok(Error::QuotaReached(_)));
     }
     assert_eq!(read.load(Ordering::Relaxed), 2);
 }

@@ -22,7 +22,7 @@ pub async fn next_day(days: &Days) {
     days.clock.0.fetch_add(1, Relaxed);
     let keeper = TierKeeper::new(days.objects.clone());
     keeper.check(|_| true).await;
-    Expirer::new(days.objects.clone()).take_turns(Duration::from_secs(60)).await.unwrap();
+    Expirer::new(days.objects.clone()).take_turns(Duration::from_mins(1)).await.unwrap();
     keeper.sweep().await.unwrap();
     days.objects.sets.settle().await;
     Collector::with_grace(days.objects.clone(), Duration::ZERO).collect().await.unwrap();

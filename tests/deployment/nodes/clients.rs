@@ -118,7 +118,7 @@ async fn large_uploads_through_a_follower_outlast_a_handover_and_the_death_of_th
         for encryption in [None, Some(ServerSideEncryption::Aes256)] {
             let key = format!("{is_killed}-{}", encryption.is_some());
             let put = client.put_object().bucket(BUCKET).key(&key).set_server_side_encryption(encryption);
-            let request = put.presigned(PresigningConfig::expires_in(Duration::from_secs(600)).unwrap()).await.unwrap();
+            let request = put.presigned(PresigningConfig::expires_in(Duration::from_mins(10)).unwrap()).await.unwrap();
             let mut upload = store.begin(request, body.len()).await;
             upload.write_all(&body[..8 * MIB]).await.unwrap();
             uploads.push((key, upload));
@@ -142,7 +142,7 @@ async fn large_uploads_through_a_follower_outlast_a_handover_and_the_death_of_th
 async fn paused_transfers_leave_their_memory_to_others(nodes: usize) {
     let store = Store::start(nodes, json!({"memory_bytes": "64Mi", "connections_per_address_max": 4})).await;
     let client = store.client(0, "demo");
-    let valid = || PresigningConfig::expires_in(Duration::from_secs(600)).unwrap();
+    let valid = || PresigningConfig::expires_in(Duration::from_mins(10)).unwrap();
     // The primary carries the smaller bodies, and the client's node the larger ones.
     let bodies = [pattern(2 * MIB - 999), pattern(4 * MIB + 999)];
     let body = |number: usize| bodies[number % 2].clone();

@@ -94,7 +94,7 @@ async fn errors_about_invalid_urls_do_not_quote_their_secrets() {
         patch(site, "site.yaml", json!({"store": store}));
         command.args(["serve", "--config", "site.yaml"]).current_dir(&site.dir).kill_on_drop(true);
         let output =
-            timeout(Duration::from_secs(60), command.output()).await.expect("the site refuses to start").unwrap();
+            timeout(Duration::from_mins(1), command.output()).await.expect("the site refuses to start").unwrap();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(text.contains("***@127.0.0.1:1") && !text.contains(SECRET), "{store}: {text}");
     }

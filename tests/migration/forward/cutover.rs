@@ -5,6 +5,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use isthmus_backend::Error;
 use isthmus_backend::{ObjectOperations, Store};
+use std::assert_matches;
 use std::time::Duration;
 use storage_core::percent::encode_component;
 use storage_object::migration::{HOLD_MILLIS_MAX, MigrationPhase, MigrationRequest, MigrationStatus};
@@ -23,7 +24,7 @@ fn complete(seen: &MigrationStatus) -> MigrationRequest {
 
 async fn assert_refused(rig: &Rig, request: MigrationRequest, part: &str) {
     let answer = rig.store.migration("box", request).await;
-    assert!(matches!(&answer, Err(Error::Conflict(why)) if why.contains(part)), "{part}: {answer:?}");
+    assert_matches!(&answer, Err(Error::Conflict(why)) if why.contains(part), "{part}: {answer:?}");
 }
 
 #[tokio::test]

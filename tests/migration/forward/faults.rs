@@ -3,6 +3,7 @@ use super::{Rig, text_of};
 use crate::harness::servers::{Endpoint, Fault};
 use isthmus_backend::Error;
 use isthmus_backend::ObjectOperations;
+use std::assert_matches;
 use storage_object::migration::MigrationRequest;
 
 #[tokio::test]
@@ -44,8 +45,8 @@ async fn only_safe_requests_are_repeated_and_setup_errors_are_503() {
     new.expect("GET /box/a", "", 200, "text").await;
 
     new.expect("PUT /local/own", "own text", 200, "").await;
-    assert!(matches!(rig.begin("local", &proxy.endpoint, "old").await, Err(Error::Conflict(_))));
-    assert!(matches!(rig.begin("box", &proxy.endpoint, "another").await, Err(Error::Conflict(_))));
+    assert_matches!(rig.begin("local", &proxy.endpoint, "old").await, Err(Error::Conflict(_)));
+    assert_matches!(rig.begin("box", &proxy.endpoint, "another").await, Err(Error::Conflict(_)));
     new.expect("GET /local/own", "", 200, "own text").await;
     assert_eq!(rig.store.migrations().await.unwrap().len(), 1);
 

@@ -132,7 +132,7 @@ async fn checksums(Rig { new, old, .. }: &Rig) {
 
 async fn forms_and_presigned_urls(rig: &Rig) {
     let put = rig.endpoint.client().await.put_object().bucket("box").key("presigned");
-    let url = put.presigned(PresigningConfig::expires_in(Duration::from_secs(600)).unwrap()).await.unwrap();
+    let url = put.presigned(PresigningConfig::expires_in(Duration::from_mins(10)).unwrap()).await.unwrap();
     let line = format!("PUT {}", url.uri().strip_prefix(rig.endpoint.url.as_str()).unwrap());
     unsigned(rig, &line, "text/plain", "by URL", "200").await;
     rig.old.expect("GET /old/presigned", "", 200, "by URL").await;

@@ -241,7 +241,7 @@ async fn path_style_decides_where_the_bucket_is_named_unless_the_host_is_an_ip_a
         let keys = Keys { access_key_id: "key".into(), secret_access_key: "secret".into(), session_token: None };
         let endpoint = Endpoint { url: url.into(), region: "us-east-1".into(), path_style, keys: Some(keys), ca: None };
         let get = connect::client(&endpoint).await.expect("a client").get_object().bucket("photos").key("key");
-        let request = get.presigned(PresigningConfig::expires_in(Duration::from_secs(60)).expect("a valid time")).await;
+        let request = get.presigned(PresigningConfig::expires_in(Duration::from_mins(1)).expect("a valid time")).await;
         let request = request.expect("presign the request");
         assert!(request.uri().starts_with(expected), "{}", request.uri());
     }

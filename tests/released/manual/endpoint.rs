@@ -9,7 +9,7 @@ use std::time::Duration;
 pub const HELLO: &str = "hello\n";
 const SECRET: &str = "the-secret-of-app";
 /// A resync must end, or freed space return, before a site asks for clients.
-const TIMEOUT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_mins(3);
 
 /// HAProxy with the shipped configuration, in front of `fra` and `ams`.
 pub struct Endpoint {

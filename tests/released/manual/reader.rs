@@ -21,7 +21,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 /// The longest that one command may take on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 /// Where `.ci/run` installs the AWS CLI and `mc`.
 const CLIENTS: &str = "target/everyday/bin";
 const TOKEN_PLACEHOLDER: &str = "isthmus1-...";

@@ -89,7 +89,7 @@ impl Server {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), listens).await.expect("PgBouncer listens");
+        tokio::time::timeout(Duration::from_mins(1), listens).await.expect("PgBouncer listens");
         pooler
     }
 
@@ -140,7 +140,7 @@ impl Server {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(120), ready)
+        tokio::time::timeout(Duration::from_mins(2), ready)
             .await
             .map_err(|_| "timed out waiting for postgres to accept connections")?
     }

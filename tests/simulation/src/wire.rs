@@ -40,7 +40,7 @@ use turmoil::Sim;
 const TICK: Duration = Duration::from_millis(5);
 /// How long all sites may take to hold the same after healing. The slowest parts are the claim of a crashed process,
 /// which ends after 15 s, and rows that failed often.
-const CONVERGE_MAX: Duration = Duration::from_secs(300);
+const CONVERGE_MAX: Duration = Duration::from_mins(5);
 /// After that nothing may be sent for this long.
 const QUIET: Duration = Duration::from_secs(20);
 /// Expectations are checked once in this many steps, because a check costs more than a step.
@@ -120,7 +120,7 @@ fn network(rng: &mut Rng, began: u64, segments: usize) -> Sim<'static> {
         .rng_seed(rng.bits())
         .epoch(UNIX_EPOCH + Duration::from_millis(began))
         .tick_duration(TICK)
-        .simulation_duration(Duration::from_secs(24 * 3600))
+        .simulation_duration(Duration::from_hours(24))
         .min_message_latency(Duration::from_millis(low))
         .max_message_latency(Duration::from_millis(high))
         .tcp_capacity(segments)

@@ -68,7 +68,7 @@ impl Session {
         let client = |url: &str| http::s3_client(url, &self.0[0], &self.0[1], Some(&self.0[2]));
         let base = format!("http://{BALANCER}");
         let get = client(&base).get_object().bucket("data").key("key");
-        let url = get.presigned(PresigningConfig::expires_in(Duration::from_secs(600)).unwrap()).await.unwrap();
+        let url = get.presigned(PresigningConfig::expires_in(Duration::from_mins(10)).unwrap()).await.unwrap();
         let head = url.uri().replace(&base, "GET ");
         for site in sites {
             let what = format!("{what} is valid at {}: {expected}", site.name);

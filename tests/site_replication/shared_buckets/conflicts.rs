@@ -1,6 +1,7 @@
 //! The identity of buckets between stores: creation, deletion, recreation, and sites that both have data.
 use super::stores::{BUCKET, Store, everything, exchange, pair, policy};
 use futures::future::join_all;
+use std::assert_matches;
 use storage_core::shared_buckets::BucketState::{Blocked, Conflict, Declined, InSync, Pending, Skipped};
 use storage_core::shared_buckets::entry::Setting;
 use storage_core::shared_buckets::{Request, Scope};
@@ -18,7 +19,7 @@ async fn a_deletion_removes_only_empty_copies_and_can_be_undone() {
     exchange(&ams, &waw).await;
     assert!(ams.resolve(None).await.is_err(), "there is nothing to resolve");
     ams.put().await;
-    assert!(matches!(ams.objects.bucket_admin.delete_bucket(BUCKET).await, Err(Error::BucketNotEmpty)));
+    assert_matches!(ams.objects.bucket_admin.delete_bucket(BUCKET).await, Err(Error::BucketNotEmpty));
     fra.objects.bucket_admin.delete_bucket(BUCKET).await.unwrap();
     let fra = fra.restart().await;
     exchange(&fra, &ams).await;
@@ -56,7 +57,7 @@ async fn nothing_of_a_deleted_bucket_enters_its_successor() {
     fra.objects.buckets.create_bucket_of("bob", BUCKET, false).await.unwrap();
     assert_eq!(fra.cleared(&waw).await, None);
     let version = waw.objects.reader.versions(BUCKET, "waw").await.unwrap().remove(0);
-    assert!(matches!(fra.objects.replicas.apply(&old_name, version, None, None).await, Err(Error::NoSuchBucket(_))));
+    assert_matches!(fra.objects.replicas.apply(&old_name, version, None, None).await, Err(Error::NoSuchBucket(_)));
 
     exchange(&fra, &ams).await;
     exchange(&ams, &waw).await;

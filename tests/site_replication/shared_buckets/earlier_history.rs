@@ -38,7 +38,7 @@ async fn left_after(store: &Store, days: u64) -> Vec<u64> {
     let expirer = Expirer::new(store.objects.clone());
     for millis in [0].into_iter().chain((0..days / 10).map(|_| 10 * DAY_MILLIS)) {
         store.advance(millis);
-        while Box::pin(expirer.take_turns(Duration::from_secs(60))).await.unwrap() {}
+        while Box::pin(expirer.take_turns(Duration::from_mins(1))).await.unwrap() {}
     }
 
     let versions = store.objects.packs.stretch(BUCKET, "", None, 100).await.unwrap().versions;

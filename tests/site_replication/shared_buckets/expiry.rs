@@ -1,5 +1,6 @@
 //! When noncurrent versions expire under the history window and a bucket's own rules.
 use super::stores::{BUCKET, Store, everything, exchange};
+use std::assert_matches;
 use std::time::Duration;
 use storage_core::lifecycle::Lifecycle;
 use storage_core::shared_buckets::{Request, Response, Scope};
@@ -38,7 +39,7 @@ async fn left_after(store: &Store, days: u64) -> Vec<String> {
     let expirer = Expirer::new(store.objects.clone());
     for millis in [0, days * DAY_MILLIS] {
         store.advance(millis);
-        while Box::pin(expirer.take_turns(Duration::from_secs(60))).await.unwrap() {}
+        while Box::pin(expirer.take_turns(Duration::from_mins(1))).await.unwrap() {}
     }
     let versions = store.objects.packs.stretch(BUCKET, "", None, 100).await.unwrap().versions;
     versions.into_iter().filter(|it| it.is_live() && !it.is_delete_marker()).map(|it| it.key).collect()
@@ -99,7 +100,7 @@ async fn the_window_covers_the_versions_that_no_rule_of_the_bucket_matches() {
         if site_window.is_none() {
             store.ask(Request::SetHistory { bucket: BUCKET.into(), days: Some(30) }).await;
         }
-        assert!(matches!(store.ask(Request::UnboundedHistory).await, Response::Buckets(names) if names.is_empty()));
+        assert_matches!(store.ask(Request::UnboundedHistory).await, Response::Buckets(names) if names.is_empty());
         for key in ["data", "tax", "tmp"] {
             put(&store, key).await;
             store.objects.operations.delete(BUCKET, key, None, Default::default(), false).await.unwrap();

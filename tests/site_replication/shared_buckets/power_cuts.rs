@@ -1,5 +1,6 @@
 //! What a store has confirmed to a client or a peer survives a power cut: settings, deletions, revocations and roles.
 use super::stores::{BUCKET, Store, exchange, policy};
+use std::assert_matches;
 use std::collections::BTreeSet;
 use storage_object::DocumentKind::Policy;
 use storage_object::Error;
@@ -35,8 +36,9 @@ async fn a_setting_and_a_deletion_outlast_the_cut_and_an_outdated_peer() {
     ams.cut_power().await;
     exchange(&waw, &ams).await;
     for store in [&fra, &ams, &waw] {
-        assert!(
-            matches!(store.objects.buckets.bucket_to_read(BUCKET).await, Err(Error::NoSuchBucket(_))),
+        assert_matches!(
+            store.objects.buckets.bucket_to_read(BUCKET).await,
+            Err(Error::NoSuchBucket(_)),
             "at {}",
             store.name
         );
@@ -57,7 +59,7 @@ async fn pull(from: &Store, to: &Store) -> bool {
     let Poll(poll) = begun else { panic!("{begun:?}") };
     let given = ask(from, Give { member: to.name.into(), poll }).await;
     let Update(update) = given else { panic!("{given:?}") };
-    assert!(matches!(ask(to, Take { member: from.name.into(), update }).await, Done));
+    assert_matches!(ask(to, Take { member: from.name.into(), update }).await, Done);
     let accounts = Box::pin(to.node.accounts().carry_out(AccountRequest::List)).await.unwrap();
     serde_json::to_string(&accounts).unwrap().contains("key-of-ann")
 }

@@ -254,7 +254,7 @@ async fn a_history_window_levels_off_usage_and_its_absence_is_reported() {
         }
         for (store, expirer) in &stores {
             store.advance(86_400_000);
-            while Box::pin(expirer.take_turns(Duration::from_secs(60))).await.unwrap() {}
+            while Box::pin(expirer.take_turns(Duration::from_mins(1))).await.unwrap() {}
         }
     }
     assert_eq!([fra.count_versions().await, ams.count_versions().await, waw.count_versions().await], [11, 21, 120]);

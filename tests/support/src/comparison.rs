@@ -230,7 +230,7 @@ impl Rig {
             pages.buffered(4).collect::<Vec<_>>().await
         };
         let mut differences = Vec::new();
-        for page in tokio::time::timeout(Duration::from_secs(120), all).await.expect("it ends") {
+        for page in tokio::time::timeout(Duration::from_mins(2), all).await.expect("it ends") {
             differences.extend(page?.into_iter().map(|difference| {
                 let kind = match difference {
                     Difference::OnlyHere { .. } => "missing there",

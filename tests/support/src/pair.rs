@@ -187,7 +187,7 @@ pub async fn job(at: &Replicator, uid: &str, asked: JobRequest) -> LinkVerify {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    let report = tokio::time::timeout(Duration::from_secs(60), ended).await.expect("the job ends");
+    let report = tokio::time::timeout(Duration::from_mins(1), ended).await.expect("the job ends");
     let [link] = report.links.as_slice() else { panic!("one link: {report:?}") };
     link.clone()
 }

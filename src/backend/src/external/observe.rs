@@ -20,7 +20,7 @@ use storage_model::version::VersionId;
 use tokio::time::Instant;
 
 /// How long an operation waits for a key that is locked.
-pub const LOCK_WAIT: Duration = Duration::from_secs(60);
+pub const LOCK_WAIT: Duration = Duration::from_mins(1);
 /// The most concurrent requests for the versions of one key.
 const REQUESTS_MAX: usize = 8;
 /// The minimum time for which a tombstone is kept.

@@ -4,16 +4,16 @@ use super::remote::PAGE_ENTRIES;
 use std::time::Duration;
 
 /// The scan interval of a resource that sets none. Only this interval adapts to the bucket.
-pub(crate) const DEFAULT_INTERVAL: Duration = Duration::from_secs(5 * 60);
+pub(crate) const DEFAULT_INTERVAL: Duration = Duration::from_mins(5);
 /// The time that each page of a listing adds to the default interval. It allows 1,000 listings a day.
 const PER_PAGE: Duration = Duration::from_millis(86_400);
-const INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
+const INTERVAL_MAX: Duration = Duration::from_hours(24);
 /// The minimum number of scan intervals between two reads of tags and locks, which cost requests for each version.
 const ATTRIBUTE_INTERVALS_MIN: u64 = 12;
 /// The versions whose tags and locks may be read per interval on average, if no event reports their changes.
 pub(crate) const ATTRIBUTE_READS: u64 = 100;
 /// The longest time between two health checks of an idle bucket.
-const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(15 * 60);
+const PROBE_INTERVAL_MAX: Duration = Duration::from_mins(15);
 
 /// How far a bucket's events can be relied on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn a_configured_interval_or_unreliable_events_keep_scans_frequent() {
-        let minute = Duration::from_secs(60);
+        let minute = Duration::from_mins(1);
         assert_eq!(scan_interval(minute, 1_000_000, Feed::Queue), minute);
         assert_eq!(scan_interval(DEFAULT_INTERVAL, 1_000_000, Feed::Unreliable), DEFAULT_INTERVAL);
         assert_eq!(scan_interval(DEFAULT_INTERVAL, 1_000_000_000, Feed::Idle), INTERVAL_MAX);

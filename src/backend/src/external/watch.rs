@@ -32,7 +32,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const PROVOKE_PAUSE: Duration = Duration::from_secs(5);
 const PROVOCATIONS_MAX: u32 = 5;
 /// The longest pause between two attempts at the keys that have failed.
-const KEY_RETRY_MAX: Duration = Duration::from_secs(3600);
+const KEY_RETRY_MAX: Duration = Duration::from_hours(1);
 /// How late a scan may be, beyond twice its interval and duration, before it is overdue.
 const GRACE_MILLIS: u64 = 60_000;
 /// The most keys of a bucket that are looked at concurrently.

@@ -197,6 +197,7 @@ pub(super) fn judge(status: u16, code: &str, message: &str) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn answers_are_told_apart_by_what_is_done_about_them() {
@@ -207,16 +208,16 @@ mod tests {
         for (status, code) in
             [(503, "SlowDown"), (500, ""), (429, ""), (400, "RequestTimeout"), (409, "OperationAborted")]
         {
-            assert!(matches!(judge(status, code, ""), Error::Busy(_)), "{status} {code}");
+            assert_matches!(judge(status, code, ""), Error::Busy(_), "{status} {code}");
         }
         // A fresh bucket is not known everywhere yet.
-        assert!(matches!(judge(307, "TemporaryRedirect", ""), Error::Busy(_)));
+        assert_matches!(judge(307, "TemporaryRedirect", ""), Error::Busy(_));
         assert_eq!(unfit(judge(301, "PermanentRedirect", "")), "WrongRegion");
         for code in ["AccessDenied", ""] {
-            assert!(matches!(judge(403, code, ""), Error::Denied(_)), "{code}");
+            assert_matches!(judge(403, code, ""), Error::Denied(_), "{code}");
         }
         for (status, code) in [(400, "EntityTooSmall"), (501, "NotImplemented"), (400, "MetadataTooLarge")] {
-            assert!(matches!(judge(status, code, ""), Error::Refused(_)), "{status} {code}");
+            assert_matches!(judge(status, code, ""), Error::Refused(_), "{status} {code}");
         }
         assert_eq!(judge(404, "NoSuchVersion", ""), Error::NotFound);
     }

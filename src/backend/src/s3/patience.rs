@@ -15,9 +15,9 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 pub const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// The inactivity timeout for a request with a body. It is longer because data already passed to the operating system may
 /// still be in transit on a slow, shared network link.
-pub const BODY_MAX: Duration = Duration::from_secs(120);
+pub const BODY_MAX: Duration = Duration::from_mins(2);
 /// The timeout for CompleteMultipartUpload, which can take several minutes according to the Amazon S3 API Reference.
-pub const ASSEMBLY_MAX: Duration = Duration::from_secs(15 * 60);
+pub const ASSEMBLY_MAX: Duration = Duration::from_mins(15);
 /// The size of the chunks in which a body is passed to the connection. Each chunk counts as progress.
 pub const PIECE_BYTES: usize = 64 << 10;
 /// A connection's buffers take about this much of a request at once, which says nothing about the network's rate.
@@ -179,7 +179,7 @@ mod tests {
         assert_eq!(sent(large(), ANSWER_MAX * 2).await, None);
         // A limit of this site lets a piece through every five minutes.
         let held_back = futures::stream::unfold(0, |n| async move {
-            sleep(Duration::from_secs(300)).await;
+            sleep(Duration::from_mins(5)).await;
             (n < 3).then_some((Ok::<_, std::io::Error>(Frame::data(Bytes::from_static(b"slow"))), n + 1))
         });
         let held_back = SdkBody::from_body_1_x(StreamBody::new(Box::pin(futures::StreamExt::fuse(held_back))));

@@ -30,9 +30,9 @@ use storage_core::percent::{encode_component, encode_path};
 use storage_object::Body;
 
 /// Temporary credentials are renewed this long before they expire.
-const RENEW_BEFORE: Duration = Duration::from_secs(60);
+const RENEW_BEFORE: Duration = Duration::from_mins(1);
 /// Credentials without an expiry are loaded again this often, because their file may have changed.
-const RELOAD_AFTER: Duration = Duration::from_secs(15 * 60);
+const RELOAD_AFTER: Duration = Duration::from_mins(15);
 /// The largest error document that is parsed.
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
@@ -364,6 +364,7 @@ impl Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[tokio::test]
     async fn a_request_is_unsent_only_if_it_had_no_connection() {
@@ -374,11 +375,11 @@ mod tests {
         let endpoint = Endpoint { url, region: "us-east-1".into(), path_style: true, keys: Some(keys), ca: None };
         let rest = Rest::new(&endpoint).await.unwrap();
         let attempt = || rest.object(Method::DELETE, "logs", "a").attempt();
-        assert!(matches!(attempt().await, Err((Error::Unreachable(_), true))));
+        assert_matches!(attempt().await, Err((Error::Unreachable(_), true)));
 
         let listener = socket.listen(1).unwrap();
         let hang_up = async { listener.accept().await.unwrap().0.readable().await.unwrap() };
-        assert!(matches!(tokio::join!(attempt(), hang_up).0, Err((Error::Unreachable(_), false))));
+        assert_matches!(tokio::join!(attempt(), hang_up).0, Err((Error::Unreachable(_), false)));
     }
 
     #[test]

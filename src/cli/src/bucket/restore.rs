@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long the site may be unreachable, for example while it restarts.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const SILENCE_MAX: Duration = Duration::from_mins(1);
 /// How long an obstacle that needs an operator may last, in case its remedy is just taking effect.
 const OBSTACLE_MAX: Duration = Duration::from_secs(2);
 

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 const PAUSE: Duration = Duration::from_millis(50);
 /// How long the client may go without a successful write.
-const OUTAGE_MAX: Duration = Duration::from_secs(60);
+const OUTAGE_MAX: Duration = Duration::from_mins(1);
 
 /// What the client saw.
 #[derive(Debug, Default, Serialize)]

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long to wait for the new site to decide. It first receives the backlog of every other site.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// How long a link may need an operator before the command stops waiting for it.
 const OBSTACLE_MAX: Duration = Duration::from_secs(2);
 /// The pause between two looks at the status. The status is renewed more often, so each look sees the command's effect.

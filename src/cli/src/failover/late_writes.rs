@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a page may take. Accepting late writes can copy their data.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(600);
+const PAGE_TIMEOUT: Duration = Duration::from_mins(10);
 /// The most buckets for which the list prints a command.
 const COMMANDS_MAX: usize = 10;
 

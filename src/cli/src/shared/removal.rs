@@ -6,7 +6,7 @@ use crate::RequestArgs;
 use isthmus_report::recoverable::RemovalStep;
 use std::time::{Duration, Instant};
 
-pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_mins(2);
 /// A step that fails after this long has probably waited for a busy drive, and is repeated a few times.
 const SLOW_STEP: Duration = Duration::from_secs(25);
 const REPEATS_MAX: u32 = 10;

@@ -25,9 +25,9 @@ use tokio::time::{Instant, sleep};
 /// The pause between two requests of a command that waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a change may take. Removing a pool waits for requests in flight, and closes drives.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+const CHANGE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long `--wait` tolerates a store that does not answer, as during a restart or a takeover.
-const OUTAGE_MAX: Duration = Duration::from_secs(120);
+const OUTAGE_MAX: Duration = Duration::from_mins(2);
 const TAKEOVER_MAX: Duration = Duration::from_secs(5);
 const NODES_PAGE: &str = "docs/operations/drives.md";
 

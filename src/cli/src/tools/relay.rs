@@ -25,7 +25,7 @@ const BUFFER_BYTES: usize = 32 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a connection may be silent before TCP checks that the other end still exists.
-const KEEPALIVE: Duration = Duration::from_secs(60);
+const KEEPALIVE: Duration = Duration::from_mins(1);
 /// How long the relay continues after a signal, while the Service stops using it.
 const LINGER: Duration = Duration::from_secs(5);
 const PROBE_PAUSE: Duration = Duration::from_millis(200);

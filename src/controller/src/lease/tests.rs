@@ -106,7 +106,7 @@ async fn a_lead_that_cannot_be_renewed_ends_before_others_may_take_it() {
         leads.wait_for(|l| l.is_ours).await.expect("it takes part");
         let since = Instant::now();
         match silent {
-            true => mock.slow(Duration::from_secs(3600)),
+            true => mock.slow(Duration::from_hours(1)),
             false => mock.fail("Lease", Some(500)),
         }
         leads.wait_for(|l| !l.is_ours).await.expect("it takes part");

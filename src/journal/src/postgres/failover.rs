@@ -14,7 +14,7 @@ use storage_core::clock::{Clock, SystemClock};
 const REVISION_GAP: i64 = 1 << 32;
 const EPOCH_GAP: i64 = 1 << 10;
 /// Replicators commit every few seconds, so a server whose last commit is older than this may come from a backup.
-const FAILOVER_MAX: Duration = Duration::from_secs(120);
+const FAILOVER_MAX: Duration = Duration::from_mins(2);
 
 /// A running PostgreSQL server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,7 +155,7 @@ mod tests {
             history: history.into(),
             is_synchronous,
         };
-        let (recent, old) = (Some(Duration::from_secs(20)), Some(Duration::from_secs(3600)));
+        let (recent, old) = (Some(Duration::from_secs(20)), Some(Duration::from_hours(1)));
         let (alone, synchronous) = (server("1", "a", false), server("1", "a", true));
         let promoted = server("2", "b", true);
 

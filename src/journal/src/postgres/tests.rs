@@ -1,5 +1,6 @@
 //! Tests the PostgreSQL journal against a real server: the conformance suite, crash recovery and error messages.
 use super::*;
+use std::assert_matches;
 use std::sync::Arc;
 use tempfile::TempDir;
 use test_servers::postgres::Server;
@@ -16,7 +17,7 @@ fn link() -> LinkId {
     LinkId { rule: "r".into(), bucket: "b".into(), peer: "p".into() }
 }
 
-const TERMS: ClaimRequest = ClaimRequest { at_least: 0, lease: Duration::from_secs(600), patience: Duration::ZERO };
+const TERMS: ClaimRequest = ClaimRequest { at_least: 0, lease: Duration::from_mins(10), patience: Duration::ZERO };
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
@@ -59,7 +60,7 @@ async fn what_was_answered_outlives_the_server_and_the_pool_finds_it_again() {
             }
         }
     };
-    assert_eq!(tokio::time::timeout(Duration::from_secs(60), again).await.expect("it answers again"), 20);
+    assert_eq!(tokio::time::timeout(Duration::from_mins(1), again).await.expect("it answers again"), 20);
     server.stop();
     let refused = journal.record(&link(), epoch, &Record::default()).await.unwrap_err();
     assert!(refused.is_retryable(), "{refused}");
@@ -95,13 +96,13 @@ async fn an_emptied_database_gets_new_tables_once_the_old_leases_have_expired() 
     let Claim::Owned { epoch } = journal.claim(&link(), "me", TERMS).await.unwrap() else { panic!("it is free") };
     sqlx::raw_sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public").execute(&journal.pool).await.unwrap();
     for _ in 0..3 {
-        assert!(matches!(journal.verb_states().await, Err(Error::Unusable(why)) if why.contains("new tables")));
+        assert_matches!(journal.verb_states().await, Err(Error::Unusable(why)) if why.contains("new tables"));
     }
     *journal.missing_since.lock() = Some(Instant::now() - RECREATE_AFTER);
     journal.verb_states().await.unwrap_err();
     assert_eq!(journal.verb_states().await.unwrap(), []);
-    assert!(matches!(journal.record(&link(), epoch, &Record::default()).await, Err(Error::Fenced { .. })));
-    assert!(matches!(journal.claim(&link(), "other", TERMS).await, Ok(Claim::Owned { .. })));
+    assert_matches!(journal.record(&link(), epoch, &Record::default()).await, Err(Error::Fenced { .. }));
+    assert_matches!(journal.claim(&link(), "other", TERMS).await, Ok(Claim::Owned { .. }));
 }
 
 async fn execute(journal: Arc<PostgresJournal>, sql: &'static str) -> Result<(), Error> {
@@ -176,7 +177,7 @@ async fn pooling_by_transaction_or_statement_is_refused() {
     for pooling in ["pool_mode = transaction", "pool_mode = statement", in_turn] {
         let pooler = server.start_pooler(pooling).await;
         let refusal = PostgresJournal::open(settings(pooler.url_file())).await.err().expect(pooling);
-        assert!(matches!(&refusal, Error::Unusable(why) if why.contains("pool_mode to session")), "{refusal}");
+        assert_matches!(&refusal, Error::Unusable(why) if why.contains("pool_mode to session"), "{refusal}");
     }
 }
 
@@ -204,7 +205,7 @@ async fn notes_after_a_failover(is_synchronous: bool) -> Vec<String> {
     let catalogs = journal.catalogs();
     let notes = (|| catalogs.notes(1)).retry(pauses().with_total_delay(Some(START_WAIT))).await.unwrap();
     let refused = journal.record(&link(), epoch, &Record::default()).await;
-    assert!(matches!(refused, Err(Error::Fenced { .. })), "the link must reload its checkpoint: {refused:?}");
+    assert_matches!(refused, Err(Error::Fenced { .. }), "the link must reload its checkpoint: {refused:?}");
     notes.into_keys().collect()
 }
 

@@ -2,6 +2,7 @@
 //! releases.
 use super::*;
 use isthmus_link::Reason;
+use std::assert_matches;
 use std::sync::Arc;
 use tempfile::TempDir;
 
@@ -43,7 +44,7 @@ async fn a_fenced_write_does_not_fail_those_that_share_its_commit() {
     let record = Record::default();
     let writes = links.iter().zip([5, 4, 5]).map(|(link, epoch)| journal.record(link, epoch, &record));
     let results = futures::future::join_all(writes).await;
-    assert!(matches!(results[..], [Ok(()), Err(Error::Fenced { ours: 4, current: 5 }), Ok(())]), "{results:?}");
+    assert_matches!(results[..], [Ok(()), Err(Error::Fenced { ours: 4, current: 5 }), Ok(())], "{results:?}");
     let saved: Vec<_> = journal.links(None).await.unwrap().into_iter().map(|(link, _)| link.rule).collect();
     assert_eq!(saved, ["a", "c"]);
 }
@@ -65,7 +66,7 @@ async fn a_file_that_is_no_journal_is_unusable_and_left_alone() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("journal.sqlite");
     std::fs::write(&path, vec![7u8; 8192]).unwrap();
-    assert!(matches!(SqliteJournal::open(&path).await, Err(Error::Unusable(_))));
+    assert_matches!(SqliteJournal::open(&path).await, Err(Error::Unusable(_)));
     assert_eq!(std::fs::read(&path).unwrap(), vec![7u8; 8192]);
 }
 

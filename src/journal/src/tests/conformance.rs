@@ -7,6 +7,7 @@ use crate::sql::GROWING_TABLES;
 use crate::{CONFLICTS_MAX, Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Upload};
 use bytes::Bytes;
 use isthmus_link::{BrakeState, Checkpoint, ExistingPass, Filter, Reach, Reason, Record, Row, RowState, Scope, Since};
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -139,7 +140,7 @@ async fn a_version_map_is_found_by_key_and_fenced(open: &mut impl AsyncFnMut() -
     j.remap(&l, epoch, &all, &[]).await.unwrap();
     j.remap(&other, other_epoch, &[mapped("a", 1, "elsewhere")], &[]).await.unwrap();
     let late = j.remap(&l, epoch - 1, &[mapped("a", 1, "late")], &[("b".into(), id(4))]).await;
-    assert!(matches!(late, Err(Error::Fenced { .. })), "{late:?}");
+    assert_matches!(late, Err(Error::Fenced { .. }));
     drop(j);
     let j = open().await;
     assert_eq!(j.mapped(&l, None, None, 10).await.unwrap(), all);
@@ -161,7 +162,7 @@ async fn uploads_are_kept_until_they_are_over(open: &mut impl AsyncFnMut() -> Ar
     j.set_upload(&l, epoch, ("k", id(1)), Some("first")).await.unwrap();
     j.set_upload(&l, epoch, ("k", id(1)), Some("second")).await.unwrap();
     j.set_upload(&l, epoch, ("k", id(2)), Some("other")).await.unwrap();
-    assert!(matches!(j.set_upload(&l, epoch - 1, ("k", id(2)), None).await, Err(Error::Fenced { .. })));
+    assert_matches!(j.set_upload(&l, epoch - 1, ("k", id(2)), None).await, Err(Error::Fenced { .. }));
     drop(j);
     let j = open().await;
     let upload = |n, upload_id: &str| Upload { key: "k".into(), version_id: id(n), upload_id: upload_id.into() };
@@ -173,7 +174,7 @@ async fn uploads_are_kept_until_they_are_over(open: &mut impl AsyncFnMut() -> Ar
 }
 
 /// A lease that is longer than any test.
-const LONG: Duration = Duration::from_secs(600);
+const LONG: Duration = Duration::from_mins(10);
 /// A lease that tests wait for.
 const SHORT: Duration = Duration::from_millis(400);
 
@@ -197,7 +198,7 @@ async fn wait_for(j: &dyn Journal, link: &LinkId, holder: &str, request: ClaimRe
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), granted).await.expect("the claim is granted in the end")
+    tokio::time::timeout(Duration::from_mins(1), granted).await.expect("the claim is granted in the end")
 }
 
 async fn epochs_rise_and_fence(j: &dyn Journal) {
@@ -209,14 +210,14 @@ async fn epochs_rise_and_fence(j: &dyn Journal) {
     let third = own(j, &l, 900).await;
     assert!(third >= 900, "an epoch a peer has seen is not handed out again: {third}");
     let late = j.record(&l, second, &Record::default()).await;
-    assert!(matches!(late, Err(Error::Fenced { ours, current }) if ours == second && current == third), "{late:?}");
-    assert!(matches!(j.release(&l, first).await, Err(Error::Fenced { .. })));
-    assert!(matches!(j.free(&l, first).await, Err(Error::Fenced { .. })));
+    assert_matches!(late, Err(Error::Fenced { ours, current }) if ours == second && current == third);
+    assert_matches!(j.release(&l, first).await, Err(Error::Fenced { .. }));
+    assert_matches!(j.free(&l, first).await, Err(Error::Fenced { .. }));
     let held = [(l.clone(), second), (link("never acquired"), 1)];
     assert_eq!(j.renew("one", 1, &held, LONG).await.unwrap().kept, [], "what is lost is not renewed");
     assert_eq!(j.renew("one", 1, &[(l.clone(), third)], LONG).await.unwrap().kept, std::slice::from_ref(&l));
-    assert!(matches!(j.record(&link("never acquired"), 1, &Record::default()).await, Err(Error::Fenced { .. })));
-    assert!(matches!(j.claim(&l, "one", terms(u64::MAX, LONG)).await, Err(Error::EpochTooHigh { .. })));
+    assert_matches!(j.record(&link("never acquired"), 1, &Record::default()).await, Err(Error::Fenced { .. }));
+    assert_matches!(j.claim(&l, "one", terms(u64::MAX, LONG)).await, Err(Error::EpochTooHigh { .. }));
     assert_eq!(own(j, &l, 0).await, third + 1, "a refused epoch leaves no trace");
 }
 
@@ -261,7 +262,7 @@ async fn a_fenced_record_leaves_nothing(j: &dyn Journal) {
     let new = own(j, &l, 0).await;
     j.record(&l, new, &Record { checkpoint: checkpoint(7), ..Record::default() }).await.unwrap();
     let late = Record { checkpoint: checkpoint(1), upserts: vec![row("k", 1, 1, RowState::Pending)], deletes: vec![] };
-    assert!(matches!(j.record(&l, old, &late).await, Err(Error::Fenced { .. })));
+    assert_matches!(j.record(&l, old, &late).await, Err(Error::Fenced { .. }));
     assert_eq!(j.load(&l, 10).await.unwrap(), (Some(checkpoint(7)), vec![]));
 }
 
@@ -324,7 +325,7 @@ async fn inbound_epochs_keep_the_highest(open: &mut impl AsyncFnMut() -> Arc<dyn
     assert_eq!(j.see_epoch("ams/r/b", 7).await.unwrap(), 7);
     assert_eq!(j.see_epoch("ams/r/b", 3).await.unwrap(), 7);
     assert_eq!(j.see_epoch("ams/r/other", 1).await.unwrap(), 1);
-    assert!(matches!(j.see_epoch("ams/r/b", EPOCH_MAX + 1).await, Err(Error::EpochTooHigh { .. })));
+    assert_matches!(j.see_epoch("ams/r/b", EPOCH_MAX + 1).await, Err(Error::EpochTooHigh { .. }));
     assert_eq!(j.see_epoch("ams/r/last", EPOCH_MAX).await.unwrap(), EPOCH_MAX);
     let j = open().await;
     assert_eq!(j.see_epoch("ams/r/b", 0).await.unwrap(), 7);
@@ -403,10 +404,8 @@ async fn a_claim_ends_by_the_journals_clock_and_fences_its_holder(open: &mut imp
     assert!(SystemClock.now_millis() >= before + SHORT.as_millis() as u64, "taken before its time");
     assert!(new > old);
     let late = Record { checkpoint: checkpoint(9), upserts: vec![row("k", 1, 1, RowState::Pending)], deletes: vec![] };
-    assert!(
-        matches!(one.record(&l, old, &late).await, Err(Error::Fenced { ours, current }) if (ours, current) == (old, new))
-    );
-    assert!(matches!(one.free(&l, old).await, Err(Error::Fenced { .. })));
+    assert_matches!(one.record(&l, old, &late).await, Err(Error::Fenced { ours, current }) if (ours, current) == (old, new));
+    assert_matches!(one.free(&l, old).await, Err(Error::Fenced { .. }));
     assert_eq!(one.renew("one", 1, &[(l.clone(), old)], LONG).await.unwrap().kept, [], "what another took is lost");
     assert_eq!(one.claim(&l, "one", terms(0, LONG)).await.unwrap(), Claim::Held { by: Some("two".into()) });
     assert_eq!(two.load(&l, 10).await.unwrap(), (Some(checkpoint(1)), vec![]), "the late write had no effect");
@@ -470,7 +469,7 @@ async fn holders_are_counted_while_they_renew(open: &mut impl AsyncFnMut() -> Ar
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), counted).await.expect("the others cease to count");
+        tokio::time::timeout(Duration::from_mins(1), counted).await.expect("the others cease to count");
     };
     a.renew("one", 0, &[], LONG).await.unwrap();
     alone(&*a).await;

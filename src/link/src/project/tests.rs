@@ -2,6 +2,7 @@
 use super::*;
 use crate::reconcile::{Descent, Difference, Digest, KeyRange, RangeQuestion};
 use proptest::prelude::*;
+use std::assert_matches;
 use storage_model::version::guard::{Retention, RetentionMode};
 use storage_model::version::{AccessList, Birth, Hlc, Order, Stamp, Tags, VersionId, merge};
 
@@ -92,14 +93,14 @@ fn what_the_rule_brings_differs_until_it_is_there() {
     assert!(is_only_here(&compare(&r, Some(&object), None)));
     assert_eq!(compare(&r, Some(&object), Some(&object)), []);
     let tags = tagged(object.clone(), 5, A, "x");
-    assert!(matches!(compare(&r, Some(&tags), Some(&object))[..], [Difference::Unlike { .. }]));
+    assert_matches!(compare(&r, Some(&tags), Some(&object))[..], [Difference::Unlike { .. }]);
     let list = listed(object.clone(), 5, A, "x");
-    assert!(matches!(compare(&r, Some(&list), Some(&object))[..], [Difference::Unlike { .. }]));
+    assert_matches!(compare(&r, Some(&list), Some(&object))[..], [Difference::Unlike { .. }]);
     assert_eq!(compare(&r, Some(&list), Some(&list)), []);
     assert_eq!(compare(&r, Some(&object), Some(&listed(object.clone(), 5, B, "x"))), [], "the peer's own list");
     let gone = purged(object.clone(), 5, A);
-    assert!(matches!(compare(&r, Some(&gone), Some(&object))[..], [Difference::Unlike { .. }]));
-    assert!(matches!(compare(&r, None, Some(&object))[..], [Difference::OnlyThere { .. }]));
+    assert_matches!(compare(&r, Some(&gone), Some(&object))[..], [Difference::Unlike { .. }]);
+    assert_matches!(compare(&r, None, Some(&object))[..], [Difference::OnlyThere { .. }]);
     assert_eq!(
         compare(&r, Some(&gone), Some(&purged(Version::blank("in/1", object.id), 5, A))),
         [],
@@ -131,7 +132,7 @@ fn tags_that_another_site_overwrote_here_are_told_from_what_is_lost_here() {
     );
     assert!(!r.is_overwritten(&tagged(born("in/1", A, VersionKind::Object), 6, C, "y")), "its birth is the source's");
     let gone = purged(first, 7, A);
-    assert!(matches!(compare(&r, Some(&later), Some(&gone))[..], [Difference::OnlyThere { is_gone: true, .. }]));
+    assert_matches!(compare(&r, Some(&later), Some(&gone))[..], [Difference::OnlyThere { is_gone: true, .. }]);
 }
 
 #[test]
@@ -170,7 +171,7 @@ fn what_was_tagged_into_the_rule_is_missed_at_a_peer_that_holds_it_as_it_was() {
     let before = [born("in/1", A, VersionKind::Object), tagged(born("in/1", A, VersionKind::Object), 2, A, "y")];
     for before in before {
         let inside = tagged(before.clone(), 5, A, "x");
-        assert!(matches!(compare(&filtered, Some(&inside), Some(&before))[..], [Difference::Unlike { .. }]));
+        assert_matches!(compare(&filtered, Some(&inside), Some(&before))[..], [Difference::Unlike { .. }]);
         assert_eq!(compare(&filtered, Some(&inside), Some(&inside)), []);
         let gone = purged(before, 6, B);
         assert_eq!(compare(&filtered, Some(&inside), Some(&gone)), [], "a tombstone answers missing");
@@ -180,7 +181,7 @@ fn what_was_tagged_into_the_rule_is_missed_at_a_peer_that_holds_it_as_it_was() {
     let higher = Filter { prefix: "in/".into(), tags: BTreeMap::from([("class".into(), "y".into())]) };
     let lower = Projection { yields_to: vec![higher], ..rule() };
     let (theirs, ours) = (tagged(object.clone(), 2, A, "y"), tagged(object, 5, A, "x"));
-    assert!(matches!(compare(&lower, Some(&ours), Some(&theirs))[..], [Difference::Unlike { .. }]));
+    assert_matches!(compare(&lower, Some(&ours), Some(&theirs))[..], [Difference::Unlike { .. }]);
 }
 
 #[test]
@@ -213,10 +214,7 @@ fn what_was_changed_since_the_rule_is_missed_at_a_peer_that_holds_the_state_of_b
             ]
         };
         for since in changed(5) {
-            assert!(
-                matches!(compare(&late, Some(&since), Some(&before))[..], [Difference::Unlike { .. }]),
-                "{since:?}"
-            );
+            assert_matches!(compare(&late, Some(&since), Some(&before))[..], [Difference::Unlike { .. }], "{since:?}");
             assert!(is_only_here(&compare(&late, Some(&since), None)), "{since:?}");
             assert_eq!(compare(&late, Some(&since), Some(&since)), []);
             assert_eq!(compare(&late, Some(&before), Some(&since)), [], "it was changed there");
@@ -264,12 +262,12 @@ fn a_guard_of_the_source_is_missed_at_the_peer_and_one_of_the_peer_is_its_own_ma
         retained(object.clone(), RetentionMode::Compliance, 5, A),
     ];
     for here in &guarded {
-        assert!(matches!(compare(&rule(), Some(here), Some(&object))[..], [Difference::Unlike { .. }]), "{here:?}");
+        assert_matches!(compare(&rule(), Some(here), Some(&object))[..], [Difference::Unlike { .. }], "{here:?}");
         assert_eq!(compare(&rule(), Some(here), Some(&held(here.clone(), true, 6, B))), [], "the peer holds it too");
         assert_eq!(compare(&blind, Some(here), Some(&object)), [], "the rule carries none");
     }
     let lifted = held(guarded[0].clone(), false, 7, A);
-    assert!(matches!(compare(&rule(), Some(&lifted), Some(&guarded[0]))[..], [Difference::Unlike { .. }]));
+    assert_matches!(compare(&rule(), Some(&lifted), Some(&guarded[0]))[..], [Difference::Unlike { .. }]);
     let replica = born("in/1", B, VersionKind::Object);
     assert!(is_only_here(&compare(&rule(), Some(&held(replica.clone(), true, 5, A)), Some(&replica))));
     assert_eq!(compare(&rule(), Some(&held(replica.clone(), true, 5, B)), Some(&replica)), []);
@@ -300,7 +298,7 @@ fn what_the_source_set_or_lifted_on_anothers_version_is_missed_at_the_peer() {
 fn what_differs_beside_equal_guards_is_found() {
     let object = born("in/1", A, VersionKind::Object);
     let (here, there) = (held(tagged(object.clone(), 5, A, "x"), true, 6, A), held(object, true, 6, A));
-    assert!(matches!(compare(&rule(), Some(&here), Some(&there))[..], [Difference::Unlike { .. }]));
+    assert_matches!(compare(&rule(), Some(&here), Some(&there))[..], [Difference::Unlike { .. }]);
 }
 
 #[test]

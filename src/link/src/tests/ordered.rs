@@ -1,6 +1,7 @@
 //! Tests a link in commit order whose peer stages changes.
 use super::*;
 use crate::order::{Disorder, PollAnswer, Wait};
+use std::assert_matches;
 use storage_model::version::Stamp;
 use storage_protocol::publication::{BATCH_TORN, Poll, Progress};
 
@@ -152,7 +153,7 @@ fn a_transfer_that_was_skipped_on_its_way_does_not_count_as_delivered() {
     let actions = link.step(11, skip());
     assert_eq!(actions[..2], [Action::OrderLeft, Action::Skipped { versions: 1, cause: SkipCause::Operator }]);
     assert!(pushes(&actions).is_empty());
-    assert!(matches!(&link.step(12, applied(huge))[0], Action::PushRow { key, .. } if key == "key-1"));
+    assert_matches!(&link.step(12, applied(huge))[0], Action::PushRow { key, .. } if key == "key-1");
 }
 
 #[test]
@@ -260,7 +261,7 @@ fn deletes_go_ahead_of_a_blocked_link_only_after_a_while_and_only_past_the_brake
 
     let more = [3, 4, 5].map(purge);
     let actions = link.step(60_000, propose(&more));
-    assert!(matches!(actions[..], [Action::Count { .. }, Action::PostponeDeletes, ..]), "{actions:?}");
+    assert_matches!(actions[..], [Action::Count { .. }, Action::PostponeDeletes, ..], "{actions:?}");
     link.step(60_001, Event::Counted { versions: 8, objects: None });
     assert!(link.held().deletes && link.step(60_002, propose(&more)).contains(&Action::PostponeDeletes));
 

@@ -1,6 +1,7 @@
 //! Tests backfills of existing versions, and the full comparison that follows an expired change feed cursor.
 use super::*;
 use crate::handover::Unfinished;
+use std::assert_matches;
 use storage_core::feed::cursor::{DriveLog, Position, SetLogs};
 
 fn survey(actions: &[Action]) -> Option<Option<(u64, u64)>> {
@@ -39,7 +40,7 @@ fn a_widened_filter_sends_what_was_there_behind_what_changes_now() {
     let live = link.step(3, changed(28..=30));
     assert_eq!(pushes(&live).len(), 2, "the other half is for what changes now");
     let next = link.step(4, applied(pushes(&live)[0]));
-    assert!(matches!(&next[1], Action::Push { change, .. } if change.pending_since == 30), "live first: {next:?}");
+    assert_matches!(&next[1], Action::Push { change, .. } if change.pending_since == 30, "live first: {next:?}");
 }
 
 #[test]

@@ -27,9 +27,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(16);
 /// A pool of this size that cannot grow twice in a row may have used up the ports of a NAT, which the main connection needs to
 /// reconnect. It then keeps only half of its members for [`SPARING`].
 const SPARING_FROM_MEMBERS: usize = 16;
-const SPARING: Duration = Duration::from_secs(3600);
+const SPARING: Duration = Duration::from_hours(1);
 /// How long a NAT may keep the port of a closed connection.
-const PORT_HOLD: Duration = Duration::from_secs(120);
+const PORT_HOLD: Duration = Duration::from_mins(2);
 
 /// Maintains the members of the pool `id` under the session `pooled`, until the future is dropped.
 pub(super) async fn keep_members(main: Arc<Shared>, pooled: Arc<Shared>, dialer: Arc<Dialer>, id: String) {

@@ -8,6 +8,7 @@ use isthmus_link::project::Projection;
 use isthmus_link::reconcile::{Beside, Core, Digest, Item, KeyRange};
 use isthmus_link::{Filter, Reason, Why};
 use proptest::prelude::*;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use storage_model::version::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
 use storage_protocol::bucket_document::{BucketDocument, DocumentKind};
@@ -336,7 +337,7 @@ fn frames_have_the_bytes_of_the_first_release() {
 fn more_ranges_than_a_question_may_hold_are_refused() {
     let ranges = vec![KeyRange::default(); reconcile::RANGES_MAX + 1];
     let bytes = Frame { stream: 3, message: question(RangeQuestion::Digests(ranges)) }.encode().unwrap();
-    assert!(matches!(Frame::decode(&mut BytesMut::from(&bytes[..])), Err(Error::Malformed(_))));
+    assert_matches!(Frame::decode(&mut BytesMut::from(&bytes[..])), Err(Error::Malformed(_)));
 }
 
 /// Encodes a list of `count` empty values as field `key` of otherwise empty fields.
@@ -426,7 +427,7 @@ fn a_body_may_be_appended_to_the_encoded_put() {
     let mut frame = with_room_for(&encoded(""), 3).unwrap();
     frame.extend_from_slice(b"abc");
     assert_eq!(frame, encoded("abc"));
-    assert!(matches!(with_room_for(&encoded(""), FRAME_BYTES_MAX), Err(Error::Oversized { .. })));
+    assert_matches!(with_room_for(&encoded(""), FRAME_BYTES_MAX), Err(Error::Oversized { .. }));
 }
 
 #[test]
@@ -448,7 +449,7 @@ fn an_oversized_frame_is_refused_by_its_length_alone() {
     let mut line = BytesMut::from(&(FRAME_BYTES_MAX as u32 + 1).to_be_bytes()[..]);
     assert_eq!(Frame::decode(&mut line), Err(Error::Oversized { bytes: FRAME_BYTES_MAX as u64 + 1 }));
     let data = Message::Data(Bytes::from(vec![0; FRAME_BYTES_MAX]));
-    assert!(matches!(Frame { stream: 1, message: data }.encode(), Err(Error::Oversized { .. })));
+    assert_matches!(Frame { stream: 1, message: data }.encode(), Err(Error::Oversized { .. }));
 }
 
 #[test]

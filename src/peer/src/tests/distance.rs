@@ -10,6 +10,7 @@ use crate::{Ack, Outgoing};
 use futures::FutureExt;
 use futures::future::join_all;
 use isthmus_support::certificate;
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::identity::Identity;
@@ -126,7 +127,7 @@ async fn a_lost_pool_fails_its_transfers_and_is_opened_again() {
         network.set(fault, |number| number > 0);
         // New members can also replace the stalled ones in time.
         let first = timeout(SECOND * 30, connection.push(encrypted(MIB))).await.unwrap();
-        assert!(matches!(first, Ok(Ack::Applied) | Err(Error::PeerGone(_))), "{first:?}");
+        assert_matches!(first, Ok(Ack::Applied) | Err(Error::PeerGone(_)));
         assert!(speedup(&connection, 2 * MIB).await > 2.0);
         assert_eq!(connection.closed().now_or_never(), None);
     }
@@ -142,7 +143,7 @@ async fn a_peer_is_down_only_when_all_connections_are_silent() {
     }
     network.set(Health::Stalled, |_| true);
     let pushed = timeout(SECOND * 5, connection.push_in(encrypted(10_000), None, Priority::Bulk)).await.unwrap();
-    assert!(matches!(pushed, Err(Error::PeerGone(Ended::Silent))), "{pushed:?}");
+    assert_matches!(pushed, Err(Error::PeerGone(Ended::Silent)));
     assert_eq!(connection.closed().await, Ended::Silent);
 }
 
@@ -234,7 +235,7 @@ async fn no_connection_of_a_certificate_that_is_no_longer_trusted_outlasts_the_l
     let pushed = timeout(settings.lifetime + settings.drain, unfinished).await.unwrap();
     match pushed {
         Ok(crate::Ack::Retry { why, .. }) => assert!(why.message.contains("the connection closed"), "{why:?}"),
-        other => assert!(matches!(other, Err(Error::PeerGone(_))), "{other:?}"),
+        other => assert_matches!(other, Err(Error::PeerGone(_))),
     }
     sleep(SECOND * 3).await;
     assert_eq!(network.open_connections(), 0);

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use isthmus_report::cause::PeerCause;
 use isthmus_support::certificate;
 use rustls::pki_types::ServerName;
+use std::assert_matches;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use storage_core::identity::{self, Identity, IdentityFiles};
@@ -35,7 +36,7 @@ impl Rig {
         let is_known = hello.versions.0 <= PROTOCOL_VERSION;
         let mut line = self.raw_unheard(hello).await;
         if is_known {
-            assert!(matches!(answer(&mut line).await, Message::Hello(_)));
+            assert_matches!(answer(&mut line).await, Message::Hello(_));
         }
         line
     }
@@ -181,7 +182,7 @@ async fn a_listener_of_another_ca_or_name_or_identity_is_refused_by_the_caller()
     let folder = tempfile::tempdir().unwrap();
     let stranger = made(folder.path(), "nobody's", &[&certificate::spiffe_id(TRUST, "fra")]).await;
     let unbelieved = rig.try_connect(&rig.target(), &stranger).await;
-    assert!(matches!(unbelieved, Err(Error::WrongIdentity { .. })));
+    assert_matches!(unbelieved, Err(Error::WrongIdentity { .. }));
     let fra = rig.identity("fra").await;
     for target in [
         Target { server_name: "other.example".into(), ..rig.target() },
@@ -190,7 +191,7 @@ async fn a_listener_of_another_ca_or_name_or_identity_is_refused_by_the_caller()
         Target { peer_site: "lon".into(), ..rig.target() },
     ] {
         let refused = rig.try_connect(&target, &fra).await;
-        assert!(matches!(refused, Err(Error::WrongIdentity { .. })), "{target:?}");
+        assert_matches!(refused, Err(Error::WrongIdentity { .. }), "{target:?}");
     }
 }
 
@@ -463,7 +464,7 @@ async fn credit_that_nobody_spent_ends_the_connection_of_the_sender() {
         std::future::pending::<()>().await;
     });
     let line = rig.try_connect(&target, &rig.identity("fra").await).await.unwrap();
-    assert!(matches!(within(line.closed()).await, Ended::Protocol(_)));
+    assert_matches!(within(line.closed()).await, Ended::Protocol(_));
     generous.abort();
 }
 

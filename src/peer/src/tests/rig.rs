@@ -24,7 +24,7 @@ pub const TRUST: &str = "test.example";
 
 /// Waits for `fact`, with a deadline that no healthy run comes near.
 pub async fn within<T>(fact: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(60), fact).await.expect("the fact within a minute")
+    tokio::time::timeout(Duration::from_mins(1), fact).await.expect("the fact within a minute")
 }
 
 /// Site `ams` listens. Its peers are site `fra`, named `frankfurt`, under the same CA, and site `nyc`, named `york`,

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How long the nodes have to send the site's files before their absence is reported. In a new site, only the first node has
 /// them, and the others may elect a primary well before it has joined.
-const SEED_WAIT: Duration = Duration::from_secs(60);
+const SEED_WAIT: Duration = Duration::from_mins(1);
 /// How often the files that the replicator writes in the background are saved. With many files, it is less often.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const NO_FILES: &str = "no running node has the site's resources; start the node that ran the replicator, or restore rules/ and \

@@ -22,7 +22,7 @@ const TAKEOVER_WAIT: Duration = Duration::from_secs(6);
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 const BIND_PAUSE: Duration = Duration::from_secs(2);
 /// The idle timeout of a connection between nodes. A node asks for the files far more often than this.
-const IDLE_MAX: Duration = Duration::from_secs(300);
+const IDLE_MAX: Duration = Duration::from_mins(5);
 /// The maximum number of times that a connection is forwarded. A node that has just lost the replicator forwards it once more.
 const HOPS_MAX: u8 = 2;
 

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 /// The shortest and the longest pause between two passes. Between these, a pause is as long as the pass before it, so that
 /// a long list is not read continuously.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const PAUSE_MAX: Duration = Duration::from_mins(1);
 /// The number of versions that are refetched at the same time.
 const VERSIONS_AT_ONCE: usize = 4;
 const NOT_LISTED: &str = "the store does not list lost versions";

@@ -21,7 +21,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the store's buckets are listed while a grant names a pattern.
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a bucket's catalog outlives its last rule or grant, at least. A rule that is replaced keeps its tombstones.
-const CATALOG_GRACE: Duration = Duration::from_secs(3600);
+const CATALOG_GRACE: Duration = Duration::from_hours(1);
 
 /// Builds the settings of an external store. It reads files, but does not connect.
 ///

@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 /// Shortest and longest time between two attempts to find consumers that were left behind.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
 
 /// Rules by their UIDs.
 type Rules<'a> = HashMap<&'a str, &'a Rule>;

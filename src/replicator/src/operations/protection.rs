@@ -43,7 +43,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 const PAUSE_PER_BUCKET: Duration = Duration::from_millis(10);
 /// The settings of all buckets are read again after this many pauses, or sooner if their number has changed.
 const LISTING_PAUSES: u32 = 12;
-const LISTING_TIMEOUT: Duration = Duration::from_secs(120);
+const LISTING_TIMEOUT: Duration = Duration::from_mins(2);
 const SEARCHES_AT_ONCE: usize = 16;
 /// Up to this many buckets, a command reads their settings again.
 const FEW_BUCKETS: usize = 200;

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 /// Ranges of one body requested at once; each reader takes up to 2 MiB of memory for them.
 const READS_AT_ONCE: usize = 4;
 /// How long a peer may take to answer one read request.
-pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const PEER_TIMEOUT: Duration = Duration::from_mins(1);
 pub(crate) const TIMED_OUT: &str = "the peer did not respond in time";
 
 /// Streams a byte range of a version from the peer, with a read-ahead that is larger for a distant peer.

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 /// The topic of the requests, and the subject of the answers in the journal.
 const TOPIC: &str = "client-endpoints";
 const INTERVAL: Duration = Duration::from_secs(5);
-const PAUSE_WITHOUT_CA: Duration = Duration::from_secs(300);
+const PAUSE_WITHOUT_CA: Duration = Duration::from_mins(5);
 const CALL_LIMIT: Duration = Duration::from_secs(3);
 /// The largest answer that is kept. The CAs of all peers must fit into a team's Secret.
 const ANSWER_BYTES_MAX: usize = 32 << 10;

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 const TOPIC: &str = "team-keys";
-const CALL_LIMIT: Duration = Duration::from_secs(60);
+const CALL_LIMIT: Duration = Duration::from_mins(1);
 /// How often a peer is asked for its revocations and its consent. This site's changes are sent at once.
 const INTERVAL: Duration = Duration::from_secs(2);
 

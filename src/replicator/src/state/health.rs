@@ -25,9 +25,9 @@ const COMPARISON_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Time between two checks during that wait.
 const COMPARISON_POLL: Duration = Duration::from_millis(100);
 /// Time between two checks of the journal, which counts its rows for it.
-const JOURNAL_EVERY: Duration = Duration::from_secs(60);
+const JOURNAL_EVERY: Duration = Duration::from_mins(1);
 /// The time between two listings of the store's change feed consumers, for each of which the store counts a backlog.
-const CONSUMERS_EVERY: Duration = Duration::from_secs(60);
+const CONSUMERS_EVERY: Duration = Duration::from_mins(1);
 /// The time between two listings of the consumers grows with their number, at this rate per consumer.
 const EVERY_PER_CONSUMER: Duration = Duration::from_millis(30);
 /// How long after a start no pass counts as overdue, so that a site that was switched off can catch up.

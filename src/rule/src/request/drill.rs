@@ -117,6 +117,7 @@ fn load(workload: &Workload) -> Result<Load, Obstacle> {
 mod tests {
     use super::*;
     use serde_json::{Value as Json, json};
+    use std::assert_matches;
 
     fn object(change: impl FnOnce(&mut Json)) -> Object {
         let mut spec = json!({"peerRef": {"name": "ams"}, "ruleRefs": [{"name": "orders"}], "type": "Partition",
@@ -148,9 +149,7 @@ mod tests {
         };
         for confirm in [json!(null), json!("monday")] {
             let live = object(|s| (s["scope"], s["confirm"]) = (json!("Live"), confirm));
-            assert!(
-                matches!(planned(&live), Err(Obstacle::Refused(ProblemCause::NotConfirmed, why)) if why.contains("friday"))
-            );
+            assert_matches!(planned(&live), Err(Obstacle::Refused(ProblemCause::NotConfirmed, why)) if why.contains("friday"));
         }
         let live = planned(&object(|s| (s["scope"], s["confirm"]) = (json!("Live"), json!("friday"))));
         assert_eq!(live.expect("it is confirmed").rules, ["orders"]);

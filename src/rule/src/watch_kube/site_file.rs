@@ -109,6 +109,7 @@ pub async fn follow(cluster: Cluster, file: PathBuf, mut applied: Option<Vec<u8>
 mod tests {
     use super::*;
     use crate::watch_kube::tests::mock::Mock;
+    use std::assert_matches;
 
     #[tokio::test]
     async fn a_site_in_a_file_is_made_and_a_wrong_file_is_named() {
@@ -125,7 +126,7 @@ mod tests {
         mock.fail("Site", Some(409));
         apply(&mock.cluster(), &file).await.expect("what a person changed stays");
         mock.fail("Site", Some(500));
-        assert!(matches!(apply(&mock.cluster(), &file).await, Err(Error::Away(_))));
+        assert_matches!(apply(&mock.cluster(), &file).await, Err(Error::Away(_)));
         for text in ["kind: Peer\n", "a: [", ""] {
             std::fs::write(&file, text).unwrap();
             let wrong = apply(&mock.cluster(), &file).await.unwrap_err().to_string();

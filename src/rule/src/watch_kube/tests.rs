@@ -4,6 +4,7 @@ pub(super) mod mock;
 use super::cluster::{Error, rights};
 use super::*;
 use mock::{Mock, specs};
+use std::assert_matches;
 use tokio::sync::watch;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -174,5 +175,5 @@ async fn a_server_without_definitions_or_rights_is_told_apart_from_one_that_is_a
     assert!(lacking[2].contains("update leases.coordination.k8s.io named isthmus-controller"), "{lacking:#?}");
 
     mock.fail("Peer", Some(503));
-    assert!(matches!(cluster.check(&rights).await, Err(Error::Away(_))));
+    assert_matches!(cluster.check(&rights).await, Err(Error::Away(_)));
 }

@@ -2,6 +2,7 @@
 use super::*;
 use crate::message::UNKNOWN_OPERATION;
 use bytes::Bytes;
+use std::assert_matches;
 use std::sync::Mutex;
 
 /// A store in another process that records each request, and always gives the same reply. Without one, it lacks the operation.
@@ -73,7 +74,7 @@ async fn a_request_without_an_argument_is_null_and_a_refusal_is_an_error() {
 #[tokio::test]
 async fn a_reply_of_another_form_is_an_error() {
     let store = Recorder { reply: Some("7"), ..Recorder::default() };
-    assert!(matches!(store.passes().await, Err(Error::Invalid(why)) if why.starts_with("Passes: ")));
+    assert_matches!(store.passes().await, Err(Error::Invalid(why)) if why.starts_with("Passes: "));
 }
 
 #[tokio::test]
@@ -96,5 +97,5 @@ async fn the_arguments_of_a_tagged_operation_are_the_fields_of_its_call() {
     let after = Some("first".to_owned());
     let call = ApiCall::Stretch { bucket: "logs".into(), prefix: "2026/".into(), after, limit: u32::MAX };
     assert_eq!(*store.calls.lock().unwrap(), [(call, Repeated(CONNECT_TIMEOUT))]);
-    assert!(matches!(store.head("logs").await, Err(Error::Invalid(why)) if why.starts_with("unexpected response")));
+    assert_matches!(store.head("logs").await, Err(Error::Invalid(why)) if why.starts_with("unexpected response"));
 }

@@ -12,7 +12,7 @@ use storage_object::pools::PoolId;
 use tokio::time::timeout;
 
 /// How long abandoning a pool waits for a primary, which first restores the records of buckets and accounts.
-const PRIMARY_WAIT_MAX: Duration = Duration::from_secs(120);
+const PRIMARY_WAIT_MAX: Duration = Duration::from_mins(2);
 /// How long the drives of a removed pool may take to close.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(30);
 

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 /// How often a directory without a working drive is checked, and the longest pause if checks are slow.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-const CHECK_PAUSE_MAX: Duration = Duration::from_secs(60);
+const CHECK_PAUSE_MAX: Duration = Duration::from_mins(1);
 /// How long a drive may take to show its superblock at startup, or to close.
 const DISK_WAIT_MAX: Duration = Duration::from_secs(3);
 

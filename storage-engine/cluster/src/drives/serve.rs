@@ -12,7 +12,7 @@ use storage_core::listen::Stream;
 use tokio::time::{Instant, sleep, timeout};
 
 /// A connection without any request for this long is closed. A running node sends heartbeats far more often.
-const IDLE_MAX: Duration = Duration::from_secs(120);
+const IDLE_MAX: Duration = Duration::from_mins(2);
 
 /// Ends a session when one of its connections closes.
 struct EndOnDrop(Session);

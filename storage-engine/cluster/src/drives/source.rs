@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 /// How long an operation on a directory may take. It blocks a thread on this node meanwhile.
-const OPERATION_MAX: Duration = Duration::from_secs(60);
+const OPERATION_MAX: Duration = Duration::from_mins(1);
 
 pub(super) struct NodeSource {
     pub links: Arc<Links>,

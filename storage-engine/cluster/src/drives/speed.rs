@@ -25,7 +25,7 @@ const TICK_BYTES_MIN: u64 = 50_000;
 /// For how long a link that has passed a test is not tested again.
 const TRUSTED_FOR: Duration = Duration::from_secs(10);
 /// The same for a link without shard traffic. It is still tested, because a slow primary only hands over if most links are slow.
-const IDLE_TRUSTED_FOR: Duration = Duration::from_secs(60);
+const IDLE_TRUSTED_FOR: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub(super) struct SpeedTest {

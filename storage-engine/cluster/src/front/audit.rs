@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::io::ReaderStream;
 
 /// How long the transfer of one file may take.
-const TRANSFER_MAX: Duration = Duration::from_secs(120);
+const TRANSFER_MAX: Duration = Duration::from_mins(2);
 
 #[async_trait]
 impl AuditArchive for Front {

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// How long after a node has opened its drives new uploads may still leave it out.
 const ATTACH_MAX: Duration = Duration::from_millis(500);
 /// How long uploads can delay a node's readiness.
-const DELAY_MAX: Duration = Duration::from_secs(120);
+const DELAY_MAX: Duration = Duration::from_mins(2);
 
 /// The long uploads of this node's clients.
 #[derive(Default)]

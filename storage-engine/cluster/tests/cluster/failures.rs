@@ -135,7 +135,7 @@ async fn a_node_with_a_failed_drive_is_not_ready_unless_no_node_is_intact(nodes:
         let probe = Call::new("GET", "/minio/health/cluster").query("maintenance", "true").unsigned(cluster.s3(node));
         let began = Instant::now();
         while send(cluster.s3(node), &probe).await.status != 200 {
-            assert!(began.elapsed() < Duration::from_secs(60), "the nodes beside node {node} have not caught up");
+            assert!(began.elapsed() < Duration::from_mins(1), "the nodes beside node {node} have not caught up");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -275,7 +275,7 @@ async fn a_waiting_feed_reader_passes_the_log_of_a_node_that_returns(nodes: usiz
     while let Ok(batch) = timeout(Duration::from_secs(1), objects.feed.changes("box", Some(&cursor), 10)).await {
         cursor = batch.unwrap().cursor;
     }
-    let waiting = timeout(Duration::from_secs(60), objects.feed.changes("box", Some(&cursor), 10));
+    let waiting = timeout(Duration::from_mins(1), objects.feed.changes("box", Some(&cursor), 10));
     let (batch, ()) = tokio::join!(waiting, cluster.start(away));
     assert_ne!(batch.expect("the reader notices the returned drives").unwrap().cursor, cursor);
 }

@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 pub const NODES: usize = 4;
 /// The most nodes that a test has in all pools.
 const NODES_MAX: usize = 12;
-pub const DEADLINE: Duration = Duration::from_secs(60);
+pub const DEADLINE: Duration = Duration::from_mins(1);
 /// Limits the clusters that run at once, because starved nodes hold elections.
 static CLUSTERS: Semaphore = Semaphore::const_new(3);
 

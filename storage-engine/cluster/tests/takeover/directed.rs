@@ -7,6 +7,7 @@ use crate::low_parity::switch_off;
 use crate::network::{Path, Step};
 use crate::{DEADLINE, Verdict, Violation, simulate};
 use futures::FutureExt;
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -201,7 +202,7 @@ fn an_overtaken_conditional_write_of_a_null_version_is_not_adopted() -> Verdict 
 fn finds_a_write_quorum_of_five() {
     simulate(write_to_five_drives(false)).unwrap();
     let verdict = simulate(write_to_five_drives(true));
-    assert!(matches!(verdict, Err(Violation::Unreadable(_))), "{verdict:?}");
+    assert_matches!(verdict, Err(Violation::Unreadable(_)));
 }
 
 #[test]
@@ -209,7 +210,7 @@ fn finds_a_cache_that_is_kept_over_a_takeover() {
     for nodes in [3, 4] {
         simulate(recreate_a_cached_bucket(nodes, false)).unwrap();
         let verdict = simulate(recreate_a_cached_bucket(nodes, true));
-        assert!(matches!(verdict, Err(Violation::NotLinearizable(_))), "{nodes} nodes: {verdict:?}");
+        assert_matches!(verdict, Err(Violation::NotLinearizable(_)), "{nodes} nodes: {verdict:?}");
     }
 }
 
@@ -224,7 +225,7 @@ macro_rules! finds {
                 plant(Some(Planted::$bug));
                 let verdict = simulate($schedule);
                 plant(None);
-                assert!(matches!(verdict, Err(Violation::$violation(_))), "with the bug: {verdict:?}");
+                assert_matches!(verdict, Err(Violation::$violation(_)), "with the bug: {verdict:?}");
             }
         }
     )*};

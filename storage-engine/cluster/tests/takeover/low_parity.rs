@@ -6,6 +6,7 @@ use crate::network::{NODES, Path, Step};
 use crate::random::heal;
 use crate::{DEADLINE, Verdict, Violation, simulate, within};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,7 +167,7 @@ fn one_full_node_adds_parity_and_two_refuse_writes_but_not_deletes() -> Verdict 
 
             fill(2);
             let refused = put_bytes(objects, NULL_KEY, NewObject::default(), &vec![0; size]).await;
-            assert!(matches!(refused, Err(Error::Full)), "{refused:?}");
+            assert_matches!(refused, Err(Error::Full));
             assert!(clients.get(objects, NULL_KEY).await?.is_some());
             objects.operations.delete(KEY.0, KEY.1, None, Conditions::default(), false).boxed().await.unwrap();
 
@@ -193,7 +194,7 @@ fn parity_follows_the_working_drives_and_every_code_is_healed() -> Verdict {
         assert!(within(DEADLINE, async || write(&cluster).await == 11).await);
         switch_off(&mut cluster, &primary, 3).await;
         assert_eq!(write(&cluster).await, 8);
-        assert!(matches!(primary.objects.redundancy.current().tolerated_failures, None | Some(0)));
+        assert_matches!(primary.objects.redundancy.current().tolerated_failures, None | Some(0));
         cluster.bays[12..].iter().for_each(|bay| bay.replace(MemoryDisk::default()));
         cluster.start(3).await;
         heal(&primary).await;

@@ -27,7 +27,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// The longest wait for something that must happen.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 
 /// A broken invariant. A schedule that cannot be set up panics instead, so it never counts as finding a bug.
 #[derive(Debug, thiserror::Error)]

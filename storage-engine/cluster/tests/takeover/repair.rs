@@ -4,6 +4,7 @@ use crate::cluster::{Cluster, Server};
 use crate::network::{OBSERVER, Path, Step};
 use crate::{DEADLINE, Verdict, Violation, simulate, within};
 use bytes::Bytes;
+use std::assert_matches;
 use std::sync::Arc;
 use storage_drive::DroppedBlob;
 use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests};
@@ -244,19 +245,19 @@ fn a_takeover_cancels_a_running_order() -> Verdict {
 #[test]
 fn finds_a_deposed_primary_whose_order_is_carried_out() {
     let verdict = verdict_without_the_fence(async || order_in_an_ended_term(0, HEALED, Step::Order).await);
-    assert!(matches!(verdict, Err(Violation::Unfenced(_))), "with the bug: {verdict:?}");
+    assert_matches!(verdict, Err(Violation::Unfenced(_)), "with the bug: {verdict:?}");
 }
 
 #[cfg(debug_assertions)]
 #[test]
 fn finds_a_deposed_primary_that_marks_a_drive_as_whole() {
     let verdict = verdict_without_the_fence(end_a_rebuild_in_an_ended_term);
-    assert!(matches!(verdict, Err(Violation::Unfenced(_))), "with the bug: {verdict:?}");
+    assert_matches!(verdict, Err(Violation::Unfenced(_)), "with the bug: {verdict:?}");
 }
 
 #[cfg(debug_assertions)]
 #[test]
 fn finds_a_deposed_primary_that_destroys_a_rebuilt_shard() {
     let verdict = verdict_without_the_fence(free_a_rebuilt_file_in_an_ended_term);
-    assert!(matches!(verdict, Err(Violation::Unreadable(_))), "with the bug: {verdict:?}");
+    assert_matches!(verdict, Err(Violation::Unreadable(_)), "with the bug: {verdict:?}");
 }

@@ -1,5 +1,6 @@
 //! Elections, the lease and transfers under network faults and slow disks.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::Error;
@@ -20,8 +21,8 @@ async fn an_idle_group_only_sends_heartbeats() {
     group.during(6000, || group.leader() == Some(0)).await;
     assert!(group.network().calls <= 3 * 41);
     assert_eq!(group.node(0).read().await.unwrap(), Some(json!("first")));
-    assert!(matches!(group.node(1).read().await, Err(Error::NotLeader)));
-    assert!(matches!(group.node(1).write(json!(1)).await, Err(Error::NotLeader)));
+    assert_matches!(group.node(1).read().await, Err(Error::NotLeader));
+    assert_matches!(group.node(1).write(json!(1)).await, Err(Error::NotLeader));
     assert!(!group.node(0).has_lease(group.view(0).term + 1));
     assert_eq!(saves(), before);
     assert!(views.iter().all(|view| !view.has_changed().unwrap()));
@@ -117,7 +118,7 @@ async fn a_leader_that_cannot_receive_steps_down() {
         group.successor(0, 4200).await;
     });
     assert!(written.is_err());
-    assert!(matches!(old.read().await, Err(Error::NotLeader)));
+    assert_matches!(old.read().await, Err(Error::NotLeader));
     assert_eq!(group.view(0).leader, None);
 }
 
@@ -170,7 +171,7 @@ async fn the_group_recovers_from_a_transfer_to_a_dead_node() {
     let group = Group::founded(4).await;
     group.stop(3).await;
     let started = Instant::now();
-    assert!(matches!(group.node(0).transfer(3).await, Err(Error::Timeout)));
+    assert_matches!(group.node(0).transfer(3).await, Err(Error::Timeout));
     assert!(started.elapsed() < Duration::from_millis(1100));
     let (new, _) = group.successor(0, 1000).await;
     group.node(new).write(json!(1)).await.unwrap();
@@ -180,7 +181,7 @@ async fn the_group_recovers_from_a_transfer_to_a_dead_node() {
 async fn only_candidates_start_elections() {
     let group = Group::founded(4).await;
     (0..4).for_each(|id| group.node(id).set_candidate(false));
-    assert!(matches!(group.node(0).transfer(3).await, Err(Error::Timeout)));
+    assert_matches!(group.node(0).transfer(3).await, Err(Error::Timeout));
     group.during(5000, || group.leader().is_none()).await;
     group.node(0).set_candidate(true);
     group.until(300, || group.leader() == Some(0)).await;
@@ -190,7 +191,7 @@ async fn only_candidates_start_elections() {
 async fn learners_follow_but_do_not_vote() {
     let group = Group::founded(16).await;
     assert!((0..16).all(|id| group.view(id).is_voter == (id < 5)));
-    assert!(matches!(group.node(0).transfer(5).await, Err(Error::NotVoter(5))));
+    assert_matches!(group.node(0).transfer(5).await, Err(Error::NotVoter(5)));
     group.stop(0).await;
     group.stop(4).await;
     let (new, _) = group.successor(0, 2000).await;

@@ -2,6 +2,7 @@
 
 use crate::Error;
 use serde_json::{Value, json};
+use std::assert_matches;
 
 use super::group::Group;
 use crate::format::{Reply, Request};
@@ -61,7 +62,7 @@ async fn messages_and_state_keep_their_format() {
 #[tokio::test(start_paused = true)]
 async fn invalid_input_is_refused() {
     for nodes in [2, 65] {
-        assert!(matches!(Group::stopped(nodes).start(0).await, Err(Error::InvalidGroup { .. })));
+        assert_matches!(Group::stopped(nodes).start(0).await, Err(Error::InvalidGroup { .. }));
     }
     let group = Group::stopped(6);
     for (path, value) in [
@@ -74,13 +75,13 @@ async fn invalid_input_is_refused() {
         let mut saved = state();
         *saved.pointer_mut(path).unwrap() = value;
         group.disk(0).saved = Some(saved);
-        assert!(matches!(group.start(0).await, Err(Error::InvalidState(_))), "{path}");
+        assert_matches!(group.start(0).await, Err(Error::InvalidState(_)), "{path}");
     }
     group.start(5).await.unwrap();
-    assert!(matches!(group.node(5).found().await, Err(Error::NotVoter(5))));
+    assert_matches!(group.node(5).found().await, Err(Error::NotVoter(5)));
     let gap = json!({"append": {"vote": vote(1, true), "entries": state()["log"]}}).to_string();
     for request in ["", r#"{"unknown":{}}"#, &gap] {
-        assert!(matches!(group.node(5).handle(request.as_bytes()).await, Err(Error::InvalidMessage(_))));
+        assert_matches!(group.node(5).handle(request.as_bytes()).await, Err(Error::InvalidMessage(_)));
     }
     assert_eq!(group.disk(0).saves + group.disk(5).saves, 0);
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// How often the files are read again. File events would miss the change of a mounted secret, which swaps a link.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
+const RELOAD_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Calls `reload` every [`RELOAD_INTERVAL`] until `stop` is cancelled. `file` names the certificate in log messages.
 /// The future may be dropped at any time.

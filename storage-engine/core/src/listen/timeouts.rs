@@ -26,7 +26,7 @@ struct Timeouts {
 /// 10 s for a head is ample for any client. SDKs keep idle connections for some tens of seconds, and closing them
 /// earlier costs a retry.
 const TIMEOUTS: Timeouts =
-    Timeouts { head: Duration::from_secs(10), idle: Duration::from_secs(60), linger: Duration::from_secs(2) };
+    Timeouts { head: Duration::from_secs(10), idle: Duration::from_mins(1), linger: Duration::from_secs(2) };
 
 /// The event that a connection's read timeout is waiting for.
 #[derive(Clone, Copy, PartialEq)]
@@ -189,7 +189,7 @@ mod tests {
 
     /// Short if the test waits for it to pass, else longer than the test.
     const SHORT: Duration = Duration::from_millis(20);
-    const LONG: Duration = Duration::from_secs(3600);
+    const LONG: Duration = Duration::from_hours(1);
 
     fn stream(head: Duration, idle: Duration) -> (DuplexStream, TimeoutStream<DuplexStream>, Arc<Activity>) {
         let (client, server) = duplex(16);

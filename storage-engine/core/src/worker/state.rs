@@ -5,10 +5,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The shortest time between two warnings of one worker, so that one that keeps failing and recovering cannot flood the log.
-pub(super) const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 /// How long a pass may run without new progress before it is listed as stalled. Every request that a pass makes times out
 /// well before that.
-pub(super) const STALLED_AFTER: Duration = Duration::from_secs(600);
+pub(super) const STALLED_AFTER: Duration = Duration::from_mins(10);
 /// The longest error message that is kept. It has space for an object key of the maximum length.
 pub(super) const ERROR_BYTES_MAX: usize = 2048;
 

@@ -1,5 +1,6 @@
 //! Tests that a drive with many files opens and checks only a few of them.
 use super::*;
+use std::assert_matches;
 use storage_drive::log;
 use storage_drive::shard::shard_name;
 
@@ -50,7 +51,7 @@ async fn a_start_and_a_check_read_no_other_old_file() {
     for (after, end) in [(0, 1), (1, 2), (2, 3), (5, 6), (9, 11), (269, 270)] {
         assert_eq!(again.check_log(after, 999).await.unwrap(), Some(end));
     }
-    assert!(matches!(again.check_log(11, 999).await, Err(Error::Corrupt { .. })), "a lost segment is not a freed one");
+    assert_matches!(again.check_log(11, 999).await, Err(Error::Corrupt { .. }), "a lost segment is not a freed one");
 }
 
 #[tokio::test]
@@ -168,6 +169,6 @@ async fn a_lost_index_is_not_reported_as_lost_data() {
     drive.close().await;
     let drive = open(drive.disk().power_cut(Loss::All));
     drive.disk().list("index").unwrap().iter().for_each(|file| drive.disk().remove(&format!("index/{file}")).unwrap());
-    assert!(matches!(drive.read_shard(Uuid::from_u128(2), 0..10).await, Err(Failed(Error::Offline { .. }))));
+    assert_matches!(drive.read_shard(Uuid::from_u128(2), 0..10).await, Err(Failed(Error::Offline { .. })));
     assert!(drive.health().has_lost_folder, "the healer opens it again");
 }

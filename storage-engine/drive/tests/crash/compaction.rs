@@ -256,7 +256,7 @@ async fn a_stalled_step_does_not_multiply_the_rest_of_a_compaction() {
         #[allow(clippy::disallowed_methods)] // the clock of the runtime is paused
         std::thread::sleep(Duration::from_millis(50));
     }
-    let stall = Duration::from_secs(3_600);
+    let stall = Duration::from_hours(1);
     tokio::time::advance(stall).await;
     let resumed = tokio::time::Instant::now();
     assert!(compaction.await);

@@ -1,5 +1,6 @@
 //! Tests of drives in real directories: shard files, a lost index, and misconfigured directories.
 use super::*;
+use std::assert_matches;
 
 #[tokio::test]
 async fn large_shards_survive_when_named_and_vanish_when_not() {
@@ -31,7 +32,7 @@ async fn large_shards_survive_when_named_and_vanish_when_not() {
     let (drives, _) = open_store(&dirs, None).unwrap();
     assert_eq!(drives[0].read_shard(Uuid::from_u128(1), 0..600_000).await.unwrap(), bytes);
     assert_eq!(drives[0].read_shard(Uuid::from_u128(1), 5..9).await.unwrap(), bytes.slice(5..9));
-    assert!(matches!(drives[0].read_shard(Uuid::from_u128(2), 0..1).await, Err(Failed(Error::NoShard { .. }))));
+    assert_matches!(drives[0].read_shard(Uuid::from_u128(2), 0..1).await, Err(Failed(Error::NoShard { .. })));
     assert_eq!(count_files(&dirs[0].join("data")), 1, "orphans are deleted at open");
 }
 
@@ -127,19 +128,19 @@ async fn wrong_directories_are_refused_with_a_reason() {
     let dir = |name: &str| root.path().join(name);
     let (one, two) = ([dir("a1"), dir("a2")], [dir("b1"), dir("b2")]);
     let (open, _) = open_store(&one, None).unwrap();
-    assert!(matches!(open_store(&one, None).map(drop), Err(OpenError::Busy { .. })));
+    assert_matches!(open_store(&one, None).map(drop), Err(OpenError::Busy { .. }));
     close(open).await;
     close(open_store(&two, None).unwrap().0).await;
     let refused = |dirs: &[PathBuf], parity| open_store(dirs, parity).map(drop).unwrap_err();
-    assert!(matches!(refused(&[dir("a2"), dir("a1")], None), OpenError::WrongSlot { found: 1, given: 0, .. }));
-    assert!(matches!(refused(&[dir("a1"), dir("b2")], None), OpenError::OtherStore { .. }));
-    assert!(matches!(refused(&[dir("a1")], None), OpenError::OtherLayout { .. }));
-    assert!(matches!(refused(&one, Some(0)), OpenError::OtherLayout { .. }));
-    assert!(matches!(refused(&one, Some(2)), OpenError::Layout(_)));
-    assert!(matches!(refused(&[], None), OpenError::Layout(_)));
+    assert_matches!(refused(&[dir("a2"), dir("a1")], None), OpenError::WrongSlot { found: 1, given: 0, .. });
+    assert_matches!(refused(&[dir("a1"), dir("b2")], None), OpenError::OtherStore { .. });
+    assert_matches!(refused(&[dir("a1")], None), OpenError::OtherLayout { .. });
+    assert_matches!(refused(&one, Some(0)), OpenError::OtherLayout { .. });
+    assert_matches!(refused(&one, Some(2)), OpenError::Layout(_));
+    assert_matches!(refused(&[], None), OpenError::Layout(_));
     std::fs::create_dir(dir("c")).unwrap();
     std::fs::write(dir("c").join("photo.jpg"), b"mine").unwrap();
-    assert!(matches!(refused(&[dir("c")], None), OpenError::NotEmpty { .. }));
+    assert_matches!(refused(&[dir("c")], None), OpenError::NotEmpty { .. });
     assert_eq!(open_store(&one, None).unwrap().1, 1, "a refusal leaves nothing behind");
 }
 

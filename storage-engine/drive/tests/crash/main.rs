@@ -10,6 +10,7 @@ mod shards;
 mod worlds;
 
 use bytes::Bytes;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -339,7 +340,7 @@ async fn a_promise_outlives_the_power() {
     );
     let again = drive.crash();
     assert!(again.ceiling() >= at(500));
-    assert!(matches!(ask(&again, "k", put("k", 500, 0)).await.unwrap(), DriveVerdict::Stale { .. }));
+    assert_matches!(ask(&again, "k", put("k", 500, 0)).await.unwrap(), DriveVerdict::Stale { .. });
     assert!(ask(&drive, "k", DriveOp::Read).await.is_err(), "the old one is gone");
 }
 
@@ -368,7 +369,7 @@ async fn a_flip_amid_synced_records_is_a_fault_and_not_a_torn_tail() {
     }
     drive.disk().flip("log/00000001.seg", 512 + 40);
     let opened = MemoryDrive::open(drive.disk().power_cut(Loss::All));
-    assert!(matches!(opened.map(drop), Err(OpenError::Log { .. })));
+    assert_matches!(opened.map(drop), Err(OpenError::Log { .. }));
 }
 
 #[tokio::test]
@@ -399,18 +400,19 @@ async fn a_failed_sync_ends_the_drive_and_a_full_disk_does_not() {
     let drive = MemoryDrive::new(0);
     ask(&drive, "k", put("k", 1, 100)).await.unwrap();
     drive.disk().set_free(Some(1 << 20));
-    assert!(matches!(ask(&drive, "k", put("k", 2, 100)).await, Err(Failed(Error::Full { .. }))));
+    assert_matches!(ask(&drive, "k", put("k", 2, 100)).await, Err(Failed(Error::Full { .. })));
     assert_eq!(ask(&drive, "k", purge("k", 1, 3)).await.unwrap(), DriveVerdict::Ok, "a delete fits into the reserve");
     drive.disk().set_free(None);
     assert_eq!(ask(&drive, "k", put("k", 4, 100)).await.unwrap(), DriveVerdict::Ok);
     drive.disk().set_fault(Some(std::io::ErrorKind::Other));
-    assert!(matches!(ask(&drive, "k", put("k", 5, 100)).await, Err(Failed(Error::Offline { .. }))));
+    assert_matches!(ask(&drive, "k", put("k", 5, 100)).await, Err(Failed(Error::Offline { .. })));
     drive.disk().set_fault(None);
-    assert!(
-        matches!(ask(&drive, "k", put("k", 6, 100)).await, Err(Failed(Error::Offline { .. }))),
+    assert_matches!(
+        ask(&drive, "k", put("k", 6, 100)).await,
+        Err(Failed(Error::Offline { .. })),
         "it is never tried again"
     );
-    assert!(matches!(drive.read_key(BUCKET, "k").await, Err(Failed(Error::Offline { .. }))));
+    assert_matches!(drive.read_key(BUCKET, "k").await, Err(Failed(Error::Offline { .. })));
 }
 
 #[tokio::test]
@@ -420,6 +422,6 @@ async fn no_put_is_answered_before_its_sync() {
     let drive = MemoryDrive::open(disk).unwrap();
     for n in 1..=10 {
         ask(&drive, "k", put("k", n, 50)).await.unwrap();
-        assert!(matches!(drive.disk().steps().last(), Some(DiskStep::Sync { name }) if name.starts_with("log/")));
+        assert_matches!(drive.disk().steps().last(), Some(DiskStep::Sync { name }) if name.starts_with("log/"));
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of large shards: shard files written with buffered and direct I/O, and inline shards that are appended to the
 //! log without copying.
 use super::*;
+use std::assert_matches;
 use std::os::unix::fs::MetadataExt;
 use storage_drive::interface::ShardStream;
 use storage_drive::shard::{ShardFiles, shard_name};
@@ -61,7 +62,7 @@ async fn a_write_that_fails_after_its_caller_went_on_fails_the_seal() {
             tokio::task::yield_now().await;
         }
         disk.set_free(None);
-        assert!(matches!(sink.seal().await, Err(Failed(Error::Full { .. }))));
+        assert_matches!(sink.seal().await, Err(Failed(Error::Full { .. })));
     }
 }
 
@@ -109,7 +110,7 @@ async fn a_shard_that_is_about_to_be_removed_does_not_count_as_held() {
     let mut sink = drive.create_shard(BLOB).await.unwrap();
     write(&mut sink, content(20 * PIECE_BYTES), PIECE_BYTES).await.unwrap();
     drop(sink);
-    assert!(matches!(drive.shard_bytes(BLOB).await, Err(Failed(Error::NoShard { .. }))));
+    assert_matches!(drive.shard_bytes(BLOB).await, Err(Failed(Error::NoShard { .. })));
 }
 
 #[tokio::test]
@@ -162,7 +163,7 @@ async fn the_length_of_a_shard_is_what_the_drive_has_of_it() {
     let drive = MemoryDrive::new(0);
     let DriveOp::Accept { record, .. } = put("k", 9, 700) else { panic!("a put is an accept") };
     ask(&drive, "k", DriveOp::Accept { record, shards: Vec::new() }).await.unwrap();
-    assert!(matches!(drive.shard_bytes(BLOB).await, Err(Failed(Error::NoShard { .. }))));
+    assert_matches!(drive.shard_bytes(BLOB).await, Err(Failed(Error::NoShard { .. })));
     drive.disk().write_at(&shard_name(BLOB), 0, &[9; 300]).unwrap();
     ask(&drive, "k", put("k", 10, 700)).await.unwrap();
     assert_eq!(drive.shard_bytes(BLOB).await.unwrap(), 300);
@@ -170,7 +171,7 @@ async fn the_length_of_a_shard_is_what_the_drive_has_of_it() {
     for segment in drive.disk().list("log").unwrap() {
         drive.disk().remove(&format!("log/{segment}")).unwrap();
     }
-    assert!(matches!(drive.shard_bytes(Uuid::from_u128(10)).await, Err(Failed(Error::NoShard { .. }))));
+    assert_matches!(drive.shard_bytes(Uuid::from_u128(10)).await, Err(Failed(Error::NoShard { .. })));
 }
 
 #[test]

@@ -225,6 +225,7 @@ mod tests {
     use super::*;
     use crate::fixture::{Set, versions};
     use crate::{BucketLock, Protection};
+    use std::assert_matches;
 
     #[test]
     fn a_place_bears_an_id_and_nothing_else_is_one() {
@@ -246,12 +247,12 @@ mod tests {
         let (place, mine) = (place("a/", "0123456789ab"), "a/isthmus-drill/notes");
         let put = |key: &str| DrillRequest::Put { key: key.into(), bytes: "x".into() };
         for key in [mine, "a/1", "isthmus-drill/"] {
-            assert!(matches!(objects.drill("orders", put(key)).await, Err(Error::Invalid(_))), "{key}");
+            assert_matches!(objects.drill("orders", put(key)).await, Err(Error::Invalid(_)), "{key}");
             let body = futures::stream::iter([Ok::<_, io::Error>(Bytes::from("users"))]).boxed();
             objects.operations.put("orders", key, NewObject::default(), body).await.unwrap();
         }
         for act in [DrillRequest::Make, DrillRequest::Remove, DrillRequest::Clear { prefix: "a/".into() }] {
-            assert!(matches!(objects.drill("orders", act.clone()).await, Err(Error::Invalid(_))), "{act:?}");
+            assert_matches!(objects.drill("orders", act.clone()).await, Err(Error::Invalid(_)), "{act:?}");
         }
         for key in ["1", "1", "2"] {
             objects.drill("orders", put(&format!("{place}{key}"))).await.unwrap();
@@ -293,7 +294,7 @@ mod tests {
         let fence =
             |drill: &str, ttl_millis| DrillRequest::Fence { drill: drill.into(), shuts_reads: false, ttl_millis };
         let is_shut = || objects.fences().check("orders", true).is_some();
-        assert!(matches!(objects.drill("orders", fence("a person", 1_000)).await, Err(Error::Invalid(_))));
+        assert_matches!(objects.drill("orders", fence("a person", 1_000)).await, Err(Error::Invalid(_)));
         objects.drill("orders", fence("0123456789ab", 60_000)).await.unwrap();
         assert!(is_shut());
         objects.drill("orders", fence("ba9876543210", 0)).await.unwrap();

@@ -29,16 +29,16 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// How often the leftovers of interrupted writes, finished uploads and finished transfers are deleted.
-const CLEAN_EVERY: Duration = Duration::from_secs(60);
+const CLEAN_EVERY: Duration = Duration::from_mins(1);
 /// How often before-images are freed, which limits how far they can exceed their budget.
 const FREE_SENT_EVERY: Duration = Duration::from_secs(5);
 /// How often the ranges of newly deleted keys are looked for, unless the last search took long.
 const PASS_DELETED_EVERY: Duration = Duration::from_secs(1);
 /// How often all multipart uploads are searched for the leftovers of a process that was killed.
-const SEARCH_EVERY: Duration = Duration::from_secs(24 * 3_600);
+const SEARCH_EVERY: Duration = Duration::from_hours(24);
 /// How long data stays after its last reference is dropped, because a reader that found the version earlier may still
 /// begin to read.
-pub(crate) const GRACE: Duration = Duration::from_secs(60);
+pub(crate) const GRACE: Duration = Duration::from_mins(1);
 /// The warning for any step of [`Collector::clean`] that fails.
 const CLEANUP_FAILED: &str = "Cleanup of interrupted uploads and transfers failed and will be retried.";
 

@@ -49,15 +49,15 @@ use tokio_util::sync::CancellationToken;
 use walk::BucketRules;
 
 /// How often the buckets are checked for lifecycle work.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const LOOK_EVERY: Duration = Duration::from_mins(1);
 /// The delay before changed rules are applied, so that an operator can review what they would remove.
 const SETTLE_MILLIS: u64 = 5 * 60_000;
 /// How long replicated buckets wait for a replicator's first verdict. The store may no longer have a replicator.
-const VERDICT_TIMEOUT: Duration = Duration::from_secs(600);
+const VERDICT_TIMEOUT: Duration = Duration::from_mins(10);
 /// The shortest time after which a bucket is scanned again for the versions that had to wait.
 const RESCAN_PAUSE_MILLIS: u64 = 3_600_000;
 /// How long one bucket is worked on before the next one has its turn.
-const TURN: Duration = Duration::from_secs(60);
+const TURN: Duration = Duration::from_mins(1);
 /// How often the progress of a scan is saved. A restart repeats at most this much.
 const SAVE_PROGRESS_EVERY: Duration = Duration::from_secs(20);
 /// The number of versions removed concurrently while no client uses the store, so that the drives write them together.

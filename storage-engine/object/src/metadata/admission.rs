@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The maximum time for which a failover drill can block S3 requests to a bucket. No drill takes longer.
-pub const FENCE_MAX: Duration = Duration::from_secs(3600);
+pub const FENCE_MAX: Duration = Duration::from_hours(1);
 /// How long a write waits for the site's role to be decided. Clients have few retries, but long timeouts.
 const HOLD_MAX: Duration = Duration::from_secs(5);
 /// How often a held write checks its fence again if that has no known expiry.
@@ -247,7 +247,7 @@ mod tests {
         assert_eq!(lets("orders"), [false, false], "another drill's lift");
         sleep(Duration::from_secs(10)).await;
         assert_eq!(lets("orders"), [true, true]);
-        fences.set("orders", "d1", true, Duration::from_secs(7200));
+        fences.set("orders", "d1", true, Duration::from_hours(2));
         sleep(FENCE_MAX).await;
         assert_eq!(lets("orders"), [true, true], "no fence is longer than any drill");
         fences.set("orders", "d1", true, Duration::from_secs(10));

@@ -43,10 +43,10 @@ const CONFLICTS_MAX: usize = 4_096;
 /// How long a poll, or a change that arrives faster than the store publishes, waits for the next batch.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 /// How long a run is kept without a request.
-const IDLE_MAX: Duration = Duration::from_secs(3_600);
+const IDLE_MAX: Duration = Duration::from_hours(1);
 /// The shortest and the longest pause between two passes of the worker.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const PAUSE_MAX: Duration = Duration::from_mins(1);
 /// How long a store that is stopping waits for its batches.
 const STOP_MAX: Duration = Duration::from_secs(5);
 

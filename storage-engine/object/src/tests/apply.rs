@@ -1,5 +1,6 @@
 //! Tests of applying replicas from other sites: in any order, repeatedly, and with or without their data.
 use super::*;
+use std::assert_matches;
 use storage_model::version::{Hlc, Origin, Stamp, Tags};
 
 fn stamp(millis: u64) -> Stamp {
@@ -22,9 +23,9 @@ async fn a_replica_keeps_id_and_order_and_a_second_one_is_already_present() {
     let born = born_at_another_site(Versioning::Enabled).await;
     let (_set, objects) = store(Versioning::Enabled).await;
     assert_eq!(apply(&objects, &born, None).await.expect("asked for"), Applied::NeedsBody);
-    assert!(matches!(apply(&objects, &born, Some(b"other")).await, Err(Error::BadDigest(_))));
-    assert!(matches!(apply(&objects, &born, Some(b"byte")).await, Err(Error::Body(_))));
-    assert!(matches!(get(&objects, None).await, Err(Error::NoSuchKey)), "nothing of a bad body is there");
+    assert_matches!(apply(&objects, &born, Some(b"other")).await, Err(Error::BadDigest(_)));
+    assert_matches!(apply(&objects, &born, Some(b"byte")).await, Err(Error::Body(_)));
+    assert_matches!(get(&objects, None).await, Err(Error::NoSuchKey), "nothing of a bad body is there");
     assert_eq!(apply(&objects, &born, Some(b"bytes")).await.expect("W"), Applied::Applied);
     assert_eq!(apply(&objects, &born, None).await.expect("R"), Applied::AlreadyPresent);
     assert_eq!(objects.reader.stat("bucket", "k", born.id).await.expect("R"), Some(born.clone()));
@@ -39,8 +40,8 @@ async fn a_purge_before_its_birth_hides_it_for_ever() {
     assert_eq!(apply(&objects, &purge, None).await.expect("W"), Applied::Applied);
     assert_eq!(apply(&objects, &purge, None).await.expect("R"), Applied::AlreadyPresent);
     assert_eq!(apply(&objects, &born, None).await.expect("no bytes are asked for"), Applied::Superseded);
-    assert!(matches!(get(&objects, Some(born.id)).await, Err(Error::NoSuchVersion)));
-    assert!(matches!(get(&objects, None).await, Err(Error::NoSuchKey)));
+    assert_matches!(get(&objects, Some(born.id)).await, Err(Error::NoSuchVersion));
+    assert_matches!(get(&objects, None).await, Err(Error::NoSuchKey));
 }
 
 #[tokio::test]
@@ -52,7 +53,7 @@ async fn tags_before_their_birth_are_kept_unseen_and_older_ones_lose() {
         Version { tags: Some(Tags::new(stamp(millis), set)), ..component(&born) }
     };
     assert_eq!(apply(&objects, &tags(9, "red"), None).await.expect("W"), Applied::Applied);
-    assert!(matches!(get(&objects, None).await, Err(Error::NoSuchKey)), "unborn is invisible");
+    assert_matches!(get(&objects, None).await, Err(Error::NoSuchKey), "unborn is invisible");
     assert_eq!(apply(&objects, &born, Some(b"bytes")).await.expect("W"), Applied::Applied);
     assert_eq!(apply(&objects, &tags(8, "blue"), None).await.expect("R"), Applied::AlreadyPresent);
     let held = objects.reader.stat("bucket", "k", born.id).await.expect("R").expect("born");

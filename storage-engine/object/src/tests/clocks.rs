@@ -2,6 +2,7 @@
 //! keep their order.
 use super::*;
 use crate::metadata::bucket::lock::{DefaultRetention, Period};
+use std::assert_matches;
 use std::sync::Arc;
 use storage_core::clock::ManualClock;
 use storage_drive::memory::MemoryDrive;
@@ -52,7 +53,7 @@ async fn a_store_that_was_written_ahead_dates_what_is_new_by_its_clock_and_above
     assert_eq!(get(&objects, None).await.expect("k shards"), b"2");
     objects.operations.delete("bucket", "k", None, Conditions::default(), false).await.expect("W");
     let read = get(&objects, None).await;
-    assert!(matches!(read, Err(Error::DeleteMarker { is_latest: true, .. })), "the marker is on top: {read:?}");
+    assert_matches!(read, Err(Error::DeleteMarker { is_latest: true, .. }), "the marker is on top: {read:?}");
     objects.buckets.create_bucket("another", Versioning::Enabled).await.expect("W");
 }
 
@@ -165,8 +166,8 @@ async fn a_version_dated_ahead_is_retained_as_long_as_any_other() {
         objects.operations.set_retention("bucket", "k", Some(version.id), Some(retention), true, None)
     };
     retain(30).await.expect("W");
-    assert!(matches!(retain(10).await, Err(Error::Guarded(_))), "nobody shortens it");
+    assert_matches!(retain(10).await, Err(Error::Guarded(_)), "nobody shortens it");
     let deleted = objects.operations.delete("bucket", "k", Some(version.id), Conditions::default(), true).await;
-    assert!(matches!(deleted, Err(Error::Guarded(_))), "{deleted:?}");
+    assert_matches!(deleted, Err(Error::Guarded(_)));
     assert_eq!(get(&objects, Some(version.id)).await.expect("it is there"), b"1");
 }

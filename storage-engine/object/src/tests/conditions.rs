@@ -2,6 +2,7 @@
 //! with the same condition succeeds.
 use super::*;
 use futures::future::join_all;
+use std::assert_matches;
 
 fn if_match(etag: &str) -> Conditions {
     Conditions::of_etag(etag)
@@ -21,16 +22,16 @@ async fn put_if(objects: &Objects, bytes: &[u8], conditions: Conditions) -> Resu
 async fn if_match_asks_for_the_latest_etag_and_an_absent_key_is_no_such_key() {
     for versioning in [Versioning::Enabled, Versioning::Unversioned] {
         let (_set, objects) = store(versioning).await;
-        assert!(matches!(put_if(&objects, b"1", if_match("*")).await, Err(Error::NoSuchKey)));
+        assert_matches!(put_if(&objects, b"1", if_match("*")).await, Err(Error::NoSuchKey));
         let one = put(&objects, b"1").await;
         let two = put_if(&objects, b"2", if_match(&etag(&one))).await.expect("it matches");
         let late = put_if(&objects, b"3", if_match(&etag(&one))).await;
-        assert!(matches!(late, Err(Error::PreconditionFailed("If-Match"))), "{late:?}");
+        assert_matches!(late, Err(Error::PreconditionFailed("If-Match")));
         assert_eq!(get(&objects, None).await.expect("two stands"), b"2");
         put_if(&objects, b"4", if_match("*")).await.expect("there is one");
         objects.operations.delete("bucket", "k", None, Conditions::default(), false).await.expect("deleted");
         let gone = put_if(&objects, b"5", if_match(&etag(&two))).await;
-        assert!(matches!(gone, Err(Error::NoSuchKey)), "{gone:?}");
+        assert_matches!(gone, Err(Error::NoSuchKey));
     }
 }
 
@@ -43,7 +44,7 @@ async fn if_none_match_is_for_absent_and_deleted_keys() {
         }
         put_if(&objects, b"1", if_absent()).await.expect("nothing there");
         let held = put_if(&objects, b"2", if_absent()).await;
-        assert!(matches!(held, Err(Error::PreconditionFailed("If-None-Match"))), "{held:?}");
+        assert_matches!(held, Err(Error::PreconditionFailed("If-None-Match")));
         assert_eq!(get(&objects, None).await.expect("one stands"), b"1");
         objects.operations.delete("bucket", "k", None, Conditions::default(), false).await.expect("deleted");
         put_if(&objects, b"3", if_absent()).await.expect("deleted is absent");
@@ -74,7 +75,7 @@ async fn a_replica_counts_for_conditions_like_a_version_born_here() {
     let born = put(&origin, b"from elsewhere").await;
     let (_set, objects) = store(Versioning::Enabled).await;
     objects.replicas.apply("bucket", born.clone(), Some(body(&b"from elsewhere"[..])), None).await.expect("applied");
-    assert!(matches!(put_if(&objects, b"x", if_absent()).await, Err(Error::PreconditionFailed(_))));
+    assert_matches!(put_if(&objects, b"x", if_absent()).await, Err(Error::PreconditionFailed(_)));
     let next = put_if(&objects, b"y", if_match(&etag(&born))).await.expect("it matches");
     let (next, born) = (next.birth.expect("written"), born.birth.expect("written"));
     assert!(next.order > born.order && next.base == Some(born.order));
@@ -84,16 +85,16 @@ async fn a_replica_counts_for_conditions_like_a_version_born_here() {
 async fn a_delete_has_conditions_too() {
     let (_set, objects) = store(Versioning::Enabled).await;
     let delete = |version, conditions| objects.operations.delete("bucket", "k", version, conditions, false);
-    assert!(matches!(delete(None, if_match("*")).await, Err(Error::NoSuchKey)));
+    assert_matches!(delete(None, if_match("*")).await, Err(Error::NoSuchKey));
     let one = put(&objects, b"1").await;
     let two = put(&objects, b"2").await;
-    assert!(matches!(delete(None, if_match(&etag(&one))).await, Err(Error::PreconditionFailed(_))));
-    assert!(matches!(delete(Some(one.id), if_match(&etag(&two))).await, Err(Error::PreconditionFailed(_))));
+    assert_matches!(delete(None, if_match(&etag(&one))).await, Err(Error::PreconditionFailed(_)));
+    assert_matches!(delete(Some(one.id), if_match(&etag(&two))).await, Err(Error::PreconditionFailed(_)));
     assert_eq!(get(&objects, Some(one.id)).await.expect("nothing was done"), b"1");
     delete(Some(one.id), if_match(&etag(&one))).await.expect("it matches");
-    assert!(matches!(get(&objects, Some(one.id)).await, Err(Error::NoSuchVersion)));
+    assert_matches!(get(&objects, Some(one.id)).await, Err(Error::NoSuchVersion));
     delete(None, if_match(&etag(&two))).await.expect("it matches");
-    assert!(matches!(get(&objects, None).await, Err(Error::DeleteMarker { is_latest: true, .. })));
+    assert_matches!(get(&objects, None).await, Err(Error::DeleteMarker { is_latest: true, .. }));
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use crate::copies::{Chunk, References, ReplicaCopy, Restore, RestoreSource, Rest
 use crate::metadata::bucket::state::DefaultEncryption;
 use crate::set::ballot::{NewId, RecordDraft};
 use crate::set::blob::BlobSet;
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SystemClock;
@@ -126,7 +127,7 @@ async fn a_restore_writes_nothing_over_a_later_version_or_from_a_missing_one() {
         assert_eq!(attempt(Some(&later), stored(&planned)).await, Restored::SourceGone);
         assert_eq!(record(&objects).await.version, later);
         assert_eq!(attempt(Some(&later), RestoreSource::Marker).await, Restored::Written);
-        assert!(matches!(get(&objects, None).await, Err(Error::NoSuchKey | Error::DeleteMarker { .. })));
+        assert_matches!(get(&objects, None).await, Err(Error::NoSuchKey | Error::DeleteMarker { .. }));
     }
 }
 
@@ -134,12 +135,12 @@ async fn a_restore_writes_nothing_over_a_later_version_or_from_a_missing_one() {
 async fn a_restore_obeys_fences_and_the_quota() {
     let (_, objects) = whole_store(Versioning::Enabled).await;
     let old = put(&objects, &bytes(10_000)).await;
-    objects.fences().set("bucket", "drill", false, Duration::from_secs(60));
-    assert!(matches!(try_restore(&objects, "bucket", Some(&old), stored(&old)).await, Err(Error::Unavailable(_))));
+    objects.fences().set("bucket", "drill", false, Duration::from_mins(1));
+    assert_matches!(try_restore(&objects, "bucket", Some(&old), stored(&old)).await, Err(Error::Unavailable(_)));
     objects.fences().lift("bucket", "drill");
     objects.quotas.set_quota("bucket", Quota { bytes: Some(15_000), objects: None }).await.unwrap();
     let refused = try_restore(&objects, "bucket", Some(&old), stored(&old)).await;
-    assert!(matches!(refused, Err(Error::QuotaReached { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Error::QuotaReached { .. }));
 }
 
 #[tokio::test]
@@ -239,7 +240,7 @@ async fn a_missing_purged_or_differing_source_gives_no_replica() {
     let chunk = Chunk { piece_bytes: 1 << 20, number: 0, crc64nvme: crc(&data) };
     for other in [vec![1; 10_000], bytes(9_999), data.clone()] {
         let (_, peer) = store(Versioning::Enabled).await;
-        assert!(matches!(refer(&peer, &new, None).await, Err(Error::NoSuchVersion)));
+        assert_matches!(refer(&peer, &new, None).await, Err(Error::NoSuchVersion));
         let differing = Birth { size_bytes: other.len() as u64, crc64nvme: crc(&other), ..birth(&old).clone() };
         let held = Version { birth: Some(differing), ..old.clone() };
         peer.replicas.apply("bucket", held, Some(body(other.clone())), None).await.unwrap();
@@ -247,7 +248,7 @@ async fn a_missing_purged_or_differing_source_gives_no_replica() {
             purge(&peer, old.id).await;
         }
         assert!(refer(&peer, &new, None).await.is_err() && refer(&peer, &new, Some(chunk)).await.is_err());
-        assert!(matches!(get(&peer, Some(new.id)).await, Err(Error::NoSuchVersion)));
+        assert_matches!(get(&peer, Some(new.id)).await, Err(Error::NoSuchVersion));
     }
 }
 

@@ -2,6 +2,7 @@
 //! marks the shard as missing.
 use super::*;
 use crate::fixture::{Event, eventful};
+use std::assert_matches;
 
 /// A body large enough for shard files: 6 MB per shard.
 fn large() -> Vec<u8> {
@@ -29,9 +30,9 @@ async fn a_drive_that_lost_its_shard_is_no_witness_of_an_ack() {
     // quorum.
     set.drives[3].set_mute(true);
     let err = put_large(&set, &objects, &bytes).await.expect_err("two drives hold shard and record");
-    assert!(matches!(err, Error::Unavailable(_)), "{err}");
+    assert_matches!(err, Error::Unavailable(_), "{err}");
     set.drives[3].set_mute(false);
-    assert!(matches!(get(&objects, None).await, Err(Error::NoSuchKey)), "what was not acked and not seen is not there");
+    assert_matches!(get(&objects, None).await, Err(Error::NoSuchKey), "what was not acked and not seen is not there");
 }
 
 #[tokio::test]
@@ -47,7 +48,7 @@ async fn an_object_that_lacks_a_shard_is_read_as_long_as_k_shards_are_left() {
     // One shard more is lost than parity can replace: the read fails, but never returns wrong bytes.
     for away in [[0, 2], [0, 3], [2, 3]] {
         let err = get(&set.start_without(&away), None).await.expect_err("one shard of two");
-        assert!(matches!(err, Error::Unavailable(_)), "{away:?} away: {err}");
+        assert_matches!(err, Error::Unavailable(_), "{away:?} away: {err}");
     }
 }
 
@@ -58,7 +59,7 @@ async fn too_few_shards_are_no_write_at_all() {
     let before = put(&objects, b"before").await;
     set.drives[0].disk().set_free(Some(0));
     let err = put_large(&set, &objects, &bytes).await.expect_err("two shards");
-    assert!(matches!(err, Error::Full), "{err}");
+    assert_matches!(err, Error::Full, "{err}");
     set.drives[0].disk().set_free(None);
     assert_eq!(record(&objects).await.id(), before.id);
     assert_eq!(get(&objects, None).await.expect("it was acked"), b"before");
@@ -101,7 +102,7 @@ async fn a_replica_is_acked_by_the_rule_of_a_put() {
     set.drives[3].set_mute(true);
     let err =
         objects.replicas.apply("bucket", born.clone(), Some(lost_midway(&set, 1, &bytes)), None).await.unwrap_err();
-    assert!(matches!(err, Error::Unavailable(_)), "{err}");
+    assert_matches!(err, Error::Unavailable(_), "{err}");
     set.drives[3].set_mute(false);
     let applied = objects.replicas.apply("bucket", born, Some(lost_midway(&set, 1, &bytes)), None).await.expect("W");
     assert_eq!((applied, record(&objects).await.missing), (Applied::Applied, 0b0010));

@@ -1,6 +1,7 @@
 //! Tests of DELETE: delete markers, permanent deletes and the null version.
 use super::*;
 use crate::fixture::versions;
+use std::assert_matches;
 use storage_model::quorum::participant::{DriveOp, DriveRequest};
 use storage_model::version::{Hlc, Origin, Stamp};
 
@@ -16,7 +17,7 @@ async fn a_marker_hides_and_its_own_delete_brings_the_version_back() {
     let id = marker.version_id.expect("a marker has an id");
     assert!(marker.delete_marker && id != one.id);
     let latest = get(&objects, None).await;
-    assert!(matches!(latest, Err(Error::DeleteMarker { version_id, is_latest: true }) if version_id == id));
+    assert_matches!(latest, Err(Error::DeleteMarker { version_id, is_latest: true }) if version_id == id);
     assert_eq!(get(&objects, Some(one.id)).await.expect("it is only hidden"), b"1");
     assert_eq!(delete(&objects, Some(id)).await, Deleted { version_id: Some(id), delete_marker: true });
     assert_eq!(get(&objects, None).await.expect("the marker is gone"), b"1");
@@ -28,11 +29,11 @@ async fn a_version_deleted_stays_deleted_and_deleting_it_again_succeeds() {
     let (one, two) = (put(&objects, b"1").await, put(&objects, b"2").await);
     for _ in 0..2 {
         assert_eq!(delete(&objects, Some(two.id)).await, Deleted { version_id: Some(two.id), delete_marker: false });
-        assert!(matches!(get(&objects, Some(two.id)).await, Err(Error::NoSuchVersion)));
+        assert_matches!(get(&objects, Some(two.id)).await, Err(Error::NoSuchVersion));
         assert_eq!(get(&objects, None).await.expect("the one below"), b"1");
     }
     for slot in 0..4 {
-        assert!(matches!(get(&set.start_without(&[slot]), Some(two.id)).await, Err(Error::NoSuchVersion)));
+        assert_matches!(get(&set.start_without(&[slot]), Some(two.id)).await, Err(Error::NoSuchVersion));
     }
     let unknown = VersionId::from_bytes([9; 16]);
     delete(&objects, Some(unknown)).await;
@@ -48,8 +49,8 @@ async fn without_versioning_a_delete_leaves_nothing_and_a_new_null_is_not_hidden
     put(&objects, b"1").await;
     put(&objects, b"2").await;
     assert_eq!(delete(&objects, None).await, Deleted { version_id: None, delete_marker: false });
-    assert!(matches!(get(&objects, None).await, Err(Error::NoSuchKey)));
-    assert!(matches!(get(&objects, Some(VersionId::NULL)).await, Err(Error::NoSuchVersion)));
+    assert_matches!(get(&objects, None).await, Err(Error::NoSuchKey));
+    assert_matches!(get(&objects, Some(VersionId::NULL)).await, Err(Error::NoSuchVersion));
     delete(&objects, None).await;
     put(&objects, b"3").await;
     assert_eq!(get(&objects, None).await.expect("a new null"), b"3");
@@ -63,7 +64,7 @@ async fn a_suspended_bucket_replaces_null_by_a_null_marker_and_keeps_the_others(
     put(&objects, b"null").await;
     let marker = delete(&objects, None).await;
     assert_eq!(marker, Deleted { version_id: Some(VersionId::NULL), delete_marker: true });
-    assert!(matches!(get(&objects, Some(VersionId::NULL)).await, Err(Error::DeleteMarker { .. })));
+    assert_matches!(get(&objects, Some(VersionId::NULL)).await, Err(Error::DeleteMarker { .. }));
     assert_eq!(get(&objects, Some(one.id)).await.expect("untouched"), b"1");
     assert_eq!(delete(&objects, Some(VersionId::NULL)).await, marker);
     assert_eq!(get(&objects, None).await.expect("the null marker is gone"), b"1");

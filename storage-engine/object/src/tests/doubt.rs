@@ -3,6 +3,7 @@ use super::*;
 use crate::request::operation::put::marker;
 use crate::set::scan::Depth;
 use futures::FutureExt;
+use std::assert_matches;
 use storage_model::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};
 use storage_model::quorum::withdrawal::MARK;
 use storage_model::record::BucketId;
@@ -212,7 +213,7 @@ async fn readers_and_the_feed_agree_about_a_withdrawal_that_a_crash_interrupted(
                 match get(&set.start_without(&[away]), Some(ID)).await {
                     Ok(_) => assert!(is_committed, "{case}, without drive {away}"),
                     Err(Error::NoSuchVersion) => assert!(!is_committed, "{case}, without drive {away}"),
-                    Err(error) => assert!(matches!(error, Error::Unavailable(_)), "{error}"),
+                    Err(error) => assert_matches!(error, Error::Unavailable(_), "{error}"),
                 }
             }
             assert_eq!(get(&set.start(), Some(ID)).await.is_ok(), is_committed, "{case}");

@@ -3,6 +3,7 @@ use super::*;
 use crate::metadata::bucket::state::DefaultEncryption;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use std::assert_matches;
 use std::io::Write;
 use storage_core::seal::block::{PLAIN_BYTES, plain_bytes};
 use storage_core::seal::{CustomerKey, KeyError};
@@ -124,7 +125,7 @@ async fn another_key_of_the_same_name_seals_nothing_and_opens_nothing() {
     assert!(wrong.keys().held().troubles[0].starts_with("master key 2026 in"));
     missing(get(&wrong, None).await);
     let refused = wrong.operations.put("bucket", "k", encrypted(), body("second")).await;
-    assert!(matches!(refused, Err(Error::Keys(KeyError::Missing(_)))), "{refused:?}");
+    assert_matches!(refused, Err(Error::Keys(KeyError::Missing(_))));
     assert_eq!(get(&objects, None).await.expect("nothing was written"), b"first");
 }
 
@@ -136,16 +137,16 @@ async fn without_keys_nothing_that_must_be_encrypted_is_taken() {
         objects.operations.put("bucket", "k", encrypted(), body(large.clone())).await.expect("it has a key").version;
     let bare = set.start();
     let refused = bare.operations.put("bucket", "other", encrypted(), body("x")).await;
-    assert!(matches!(refused, Err(Error::Keys(KeyError::Unset))), "{refused:?}");
+    assert_matches!(refused, Err(Error::Keys(KeyError::Unset)));
     missing(get(&bare, None).await);
 
     // The same for a version from another site, whole and in pieces.
     let (_there, keyless) = store(Versioning::Enabled).await;
     let refused = keyless.replicas.apply("bucket", written.clone(), Some(body(large.clone())), None).await;
-    assert!(matches!(refused, Err(Error::Keys(KeyError::Unset))), "{refused:?}");
+    assert_matches!(refused, Err(Error::Keys(KeyError::Unset)));
     let layout = PieceLayout::new(3 << 20, 1 << 20).expect("it is sound").encrypted(true);
     let refused = keyless.replicas.put_piece("bucket", written.id, layout, 0, 0, body(large[..1 << 20].to_vec())).await;
-    assert!(matches!(refused, Err(Error::Keys(KeyError::Unset))), "{refused:?}");
+    assert_matches!(refused, Err(Error::Keys(KeyError::Unset)));
     assert!(keyless.reader.versions("bucket", "k").await.expect("four drives answer").is_empty());
 }
 
@@ -250,7 +251,7 @@ async fn what_a_clients_key_sealed_travels_sealed_and_opens_there_with_that_key(
         };
         assert_eq!(applied.expect("it is taken"), Applied::Applied);
         let refused = get(&there, None).await;
-        assert!(matches!(refused, Err(Error::CustomerKey(_))), "{refused:?}");
+        assert_matches!(refused, Err(Error::CustomerKey(_)));
         let mut opened = there.reader.open("bucket", "k", None).await.expect("it is there");
         assert!(key.is_of(opened.customer_check().expect("it needs a key")));
         opened.customer_key = Some(key.clone());
@@ -265,8 +266,9 @@ async fn what_a_clients_key_sealed_travels_sealed_and_opens_there_with_that_key(
             Some(body(whole.clone())),
             None,
         );
-        assert!(
-            matches!(damaged.await, Err(Error::BadDigest(_) | Error::Body(_))),
+        assert_matches!(
+            damaged.await,
+            Err(Error::BadDigest(_) | Error::Body(_)),
             "plain bytes are not what was sealed"
         );
     }
@@ -300,7 +302,7 @@ async fn a_version_under_a_named_key_has_it_at_every_site() {
             .expect("it has a key");
     }
     let refused = there_without.replicas.apply_pieces("bucket", written.clone(), layout, None).await;
-    assert!(matches!(refused, Err(Error::Keys(KeyError::Unknown(_)))), "{refused:?}");
+    assert_matches!(refused, Err(Error::Keys(KeyError::Unknown(_))));
     let there = with_keys(&there, &[("other", 7), ("tenant", 8)]).await;
     assert_eq!(
         there.replicas.apply_pieces("bucket", written, layout, None).await.expect("it has the key"),

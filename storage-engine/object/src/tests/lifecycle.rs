@@ -55,7 +55,7 @@ impl Dated {
     async fn on_day(&self, day: u64) -> LifecyclePass {
         self.clock.set(NOON + day * DAY);
         let expirer = Expirer::new(self.objects.clone());
-        while expirer.take_turns(Duration::from_secs(60)).await.expect("R") {}
+        while expirer.take_turns(Duration::from_mins(1)).await.expect("R") {}
         self.objects.lifecycles.lifecycle_state("bucket").await.expect("R").pass
     }
     async fn put(&self, key: &str) -> Version {

@@ -2,6 +2,7 @@
 //! enforce them.
 use super::*;
 use crate::metadata::bucket::lock::{DefaultRetention, Period};
+use std::assert_matches;
 use storage_model::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};
 use storage_model::version::guard::{GuardRefusal, Retention, RetentionMode};
 use storage_model::version::{Guards, Hlc, Origin, Purges, Stamp};
@@ -60,14 +61,14 @@ async fn a_held_or_retained_version_is_not_deleted_and_its_marker_is() {
     let (_set, objects) = locked().await;
     let one = put(&objects, b"1").await;
     objects.operations.set_hold("bucket", "k", None, true, None).await.expect("W");
-    assert!(matches!(delete(&objects, one.id, true).await, Err(Error::Guarded(GuardRefusal::Hold))));
+    assert_matches!(delete(&objects, one.id, true).await, Err(Error::Guarded(GuardRefusal::Hold)));
     objects.operations.set_hold("bucket", "k", Some(one.id), false, None).await.expect("W");
     objects
         .operations
         .set_retention("bucket", "k", None, Some(far(RetentionMode::Governance)), false, None)
         .await
         .expect("W");
-    assert!(matches!(delete(&objects, one.id, false).await, Err(Error::Guarded(GuardRefusal::Governance { .. }))));
+    assert_matches!(delete(&objects, one.id, false).await, Err(Error::Guarded(GuardRefusal::Governance { .. })));
     objects
         .operations
         .delete("bucket", "k", None, Conditions::default(), false)
@@ -75,7 +76,7 @@ async fn a_held_or_retained_version_is_not_deleted_and_its_marker_is() {
         .expect("a marker removes nothing");
     assert_eq!(get(&objects, Some(one.id)).await.expect("it is guarded"), b"1");
     delete(&objects, one.id, true).await.expect("governance is bypassed");
-    assert!(matches!(get(&objects, Some(one.id)).await, Err(Error::NoSuchVersion)));
+    assert_matches!(get(&objects, Some(one.id)).await, Err(Error::NoSuchVersion));
 }
 
 #[tokio::test]
@@ -90,9 +91,9 @@ async fn compliance_is_never_shortened_or_bypassed() {
         Some(far(RetentionMode::Governance)),
         Some(Retention { until_millis: 8_000_000_000_000, ..far(RetentionMode::Compliance) }),
     ] {
-        assert!(matches!(retain(weaker, true).await, Err(Error::Guarded(GuardRefusal::Compliance { .. }))));
+        assert_matches!(retain(weaker, true).await, Err(Error::Guarded(GuardRefusal::Compliance { .. })));
     }
-    assert!(matches!(delete(&objects, one.id, true).await, Err(Error::Guarded(GuardRefusal::Compliance { .. }))));
+    assert_matches!(delete(&objects, one.id, true).await, Err(Error::Guarded(GuardRefusal::Compliance { .. })));
 }
 
 #[tokio::test]
@@ -106,7 +107,7 @@ async fn a_guarded_null_version_is_neither_deleted_nor_overwritten() {
         .set_retention("bucket", "k", None, Some(far(RetentionMode::Governance)), false, None)
         .await
         .expect("W");
-    assert!(matches!(delete(&objects, VersionId::NULL, false).await, Err(Error::Guarded(_))));
+    assert_matches!(delete(&objects, VersionId::NULL, false).await, Err(Error::Guarded(_)));
     let newer = {
         let (_set, other) = store(Versioning::Unversioned).await;
         put(&other, b"2").await
@@ -127,7 +128,7 @@ async fn a_guarded_null_version_is_neither_deleted_nor_overwritten() {
     );
     assert_eq!(get(&objects, None).await.expect("it is guarded"), b"1");
     delete(&objects, VersionId::NULL, true).await.expect("governance is bypassed");
-    assert!(matches!(get(&objects, None).await, Err(Error::NoSuchKey)));
+    assert_matches!(get(&objects, None).await, Err(Error::NoSuchKey));
 }
 
 #[tokio::test]
@@ -149,13 +150,13 @@ async fn a_bypass_deletes_a_governed_null_version_while_others_write_its_tags_an
                 let tagged = objects.operations.set_tags("bucket", "k", Some(VersionId::NULL), tags, None).await;
                 let retained = retain(8_000_000_000_001 + round + n).await;
                 for answer in [tagged, retained] {
-                    assert!(matches!(answer, Ok(_) | Err(Error::NoSuchVersion | Error::Unavailable(_))), "{answer:?}");
+                    assert_matches!(answer, Ok(_) | Err(Error::NoSuchVersion | Error::Unavailable(_)));
                 }
             }
         };
         let (deleted, ()) = tokio::join!(delete_at_last(&objects, VersionId::NULL, true), others);
         deleted.expect("governance is bypassed");
-        assert!(matches!(get(&objects, None).await, Err(Error::NoSuchKey)), "round {round}");
+        assert_matches!(get(&objects, None).await, Err(Error::NoSuchKey), "round {round}");
     }
 }
 
@@ -209,7 +210,7 @@ async fn a_hold_from_another_site_brings_back_a_version_purged_without_knowing_i
     let (set, objects) = store(Versioning::Enabled).await;
     let one = put(&objects, b"1").await;
     delete(&objects, one.id, false).await.expect("nothing guards it here");
-    assert!(matches!(get(&objects, Some(one.id)).await, Err(Error::NoSuchVersion)));
+    assert_matches!(get(&objects, Some(one.id)).await, Err(Error::NoSuchVersion));
     let later_guards = Guards::default().hold(true, &at_another_site(5));
     let hold = Version { later_guards, ..Version::blank("k", one.id) };
     assert_eq!(objects.replicas.apply("bucket", hold, None, None).await.expect("W"), Applied::Applied);
@@ -226,18 +227,18 @@ async fn object_lock_stays_on_and_keeps_versioning_on() {
     let asked = Protection { legal_hold: true, ..Protection::default() };
     let held = || NewObject { protection: asked, ..NewObject::default() };
     let refused = objects.operations.put("bucket", "k", held(), body(&b"1"[..])).await;
-    assert!(matches!(refused, Err(Error::LockMissing(_))));
-    assert!(matches!(
+    assert_matches!(refused, Err(Error::LockMissing(_)));
+    assert_matches!(
         objects.operations.create_upload("bucket", "k", held(), None, None).await,
         Err(Error::LockMissing(_))
-    ));
-    assert!(matches!(objects.buckets.set_lock("bucket", BucketLock::default()).await, Err(Error::Conflict(_))));
+    );
+    assert_matches!(objects.buckets.set_lock("bucket", BucketLock::default()).await, Err(Error::Conflict(_)));
     objects.bucket_admin.set_versioning("bucket", Versioning::Enabled).await.expect("W");
     objects.buckets.set_lock("bucket", BucketLock::default()).await.expect("W");
-    assert!(matches!(
+    assert_matches!(
         objects.bucket_admin.set_versioning("bucket", Versioning::Suspended).await,
         Err(Error::Conflict(_))
-    ));
+    );
     objects.operations.put("bucket", "k", held(), body(&b"1"[..])).await.expect("W");
 }
 

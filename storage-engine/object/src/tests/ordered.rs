@@ -30,7 +30,7 @@ async fn tag(objects: &Objects, key: &str) {
 
 async fn read(objects: &Objects, cursor: Option<&Cursor>, limit: usize) -> OrderedBatch {
     let reading = Box::pin(objects.feed.ordered_changes("bucket", "peer", cursor, limit));
-    tokio::time::timeout(Duration::from_secs(60), reading).await.expect("a change waits").expect("R")
+    tokio::time::timeout(Duration::from_mins(1), reading).await.expect("a change waits").expect("R")
 }
 
 /// Reads in batches of one until there are `count` cuts, and describes the changes between them.
@@ -58,7 +58,7 @@ async fn cuts(objects: &Objects, count: usize) -> Vec<String> {
 /// Frees all that may be freed, and returns whether a link can still read the version of `data`.
 async fn is_kept(objects: &Objects, id: VersionId, memory_bytes: usize) -> bool {
     Box::pin(objects.feed.free_sent(memory_bytes)).await.expect("W");
-    Box::pin(objects.windows.expire(Duration::from_secs(60))).await.expect("W");
+    Box::pin(objects.windows.expire(Duration::from_mins(1))).await.expect("W");
     objects.sets.settle().await;
     Collector::with_grace(objects.clone(), Duration::ZERO).collect().await.expect("all drives answer");
     match objects.reader.version_range(&format!("bucket{WITH_KEPT}"), "data", id, 0..5).await {

@@ -4,6 +4,7 @@ use super::repair::bytes;
 use super::*;
 use crate::copies::{ReplicaCopy, Restore, RestoreSource};
 use crate::publication::{BATCH_TORN, Poll, Progress, Slot, Stage, Ticket};
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SystemClock;
@@ -166,7 +167,7 @@ async fn concurrent_readers_only_see_whole_batches() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(Duration::from_secs(120), async { tokio::join!(sending, reading) }).await.unwrap();
+    timeout(Duration::from_mins(2), async { tokio::join!(sending, reading) }).await.unwrap();
 }
 
 #[tokio::test]
@@ -185,7 +186,7 @@ async fn staged_chunks_outlast_eight_days_behind_a_gap_until_it_is_skipped() {
     let id = peer.buckets.bucket_to_read("bucket").await.unwrap().id;
     crate::request::replica::pieces::clean_applied(&peer.system, id, version.id).await.unwrap();
     for _ in 0..8 * 48 {
-        skip_time(Duration::from_secs(1_800)).await;
+        skip_time(Duration::from_mins(30)).await;
         peer.publisher.maintain().await.unwrap();
         tokio::time::pause();
         let (progress, _) = peer.publisher.poll(poll()).await.unwrap();
@@ -212,7 +213,7 @@ async fn what_a_deposed_or_silent_sender_has_staged_is_freed_and_never_confirmed
     let (data, commit) = (plain(&source, "data", HELD_BYTES).await, plain(&source, "commit", 10).await);
     stage(&peer, ticket(0, 2), &data).await.unwrap();
     stage(&peer, Ticket { epoch: 2, ..ticket(0, 2) }, &data).await.unwrap();
-    assert!(matches!(stage(&peer, ticket(1, 2), &commit).await, Err(Error::Unavailable(_))));
+    assert_matches!(stage(&peer, ticket(1, 2), &commit).await, Err(Error::Unavailable(_)));
     assert_eq!(peer.replicas.apply("bucket", data.0.clone(), None, None).await.unwrap(), Applied::NeedsBody);
     peer.publisher.maintain().await.unwrap();
     assert_eq!(holders(&peer).await, 1);
@@ -239,7 +240,7 @@ async fn a_reference_shares_published_data_but_not_staged_data() {
     let copy = ReplicaCopy { bucket: "bucket".into(), version, chunk: None, traceparent: None, ticket: third };
 
     stage(&peer, ticket(0, 2), &original).await.unwrap();
-    assert!(matches!(peer.copies.copy_replica(copy.clone()).await, Err(Error::NoSuchVersion)));
+    assert_matches!(peer.copies.copy_replica(copy.clone()).await, Err(Error::NoSuchVersion));
     stage(&peer, ticket(1, 2), &other).await.unwrap();
     until_published(&peer, 2).await;
     peer.sets.settle().await;
@@ -255,7 +256,7 @@ async fn wrong_data_is_refused_when_staged_and_a_conflict_is_reported_when_publi
     let (source, peer) = (site("source").await, site("peer").await);
     let (first, second) = (plain(&source, "k", 10).await, plain(&source, "other", 10).await);
     let wrong = stage(&peer, ticket(0, 2), &(first.0.clone(), Some(vec![7; 10]))).await;
-    assert!(matches!(wrong, Err(Error::BadDigest(_))));
+    assert_matches!(wrong, Err(Error::BadDigest(_)));
     stage(&peer, ticket(0, 2), &first).await.unwrap();
     put(&peer, b"concurrent").await;
     stage(&peer, ticket(1, 2), &second).await.unwrap();

@@ -6,6 +6,7 @@ use crate::metadata::bucket::state::DefaultEncryption;
 use crate::set::ballot::{NewId, RecordDraft};
 use crate::set::blob::BlobSet;
 use futures::StreamExt;
+use std::assert_matches;
 use std::sync::Arc;
 use storage_core::seal::{CustomerKey, KeyError};
 use storage_drive::disk::Disk;
@@ -206,7 +207,7 @@ async fn drives_that_were_marked_as_lacking_their_shard_get_it() {
     let blob = storage_model::record::Blob { id: storage_drive::entropy::id(), ..like.blobs[0].clone() };
     let lost = write_as(&objects, &like, "k", birth, BlobSet::held(vec![blob], 0b1111)).await;
     until_all_hold_it(&set, &objects).await;
-    assert!(matches!(get(&objects, None).await, Err(Error::Corrupt(_))));
+    assert_matches!(get(&objects, None).await, Err(Error::Corrupt(_)));
     objects.replicas.repair_data("bucket", "k", lost.id(), body("small")).await.expect("the data is right");
     assert_eq!(get(&objects, None).await.expect("it is restored"), b"small");
     assert_eq!(record(&objects).await.missing, 0);
@@ -218,7 +219,7 @@ async fn wrong_short_or_long_data_is_refused_and_damages_no_intact_version() {
     let id = put(&objects, b"right").await.id;
     for wrong in ["wrong", "righ", "right!", ""] {
         let refused = objects.replicas.repair_data("bucket", "k", id, body(wrong)).await;
-        assert!(matches!(refused, Err(Error::BadDigest(_) | Error::Body(_))), "{wrong}: {refused:?}");
+        assert_matches!(refused, Err(Error::BadDigest(_) | Error::Body(_)), "{wrong}: {refused:?}");
         assert_eq!(get(&objects, None).await.expect("it is intact"), b"right");
     }
 }
@@ -233,7 +234,7 @@ async fn data_with_the_right_crc_must_also_match_the_etag_and_the_intact_shards(
     for (birth, check) in [(with_crc_of_wrong, "ETag"), (wrong, "intact shard")] {
         let id = write_as(&objects, &like, "k", birth, BlobSet::of(&like)).await.id();
         let refused = objects.replicas.repair_data("bucket", "k", id, body("wrong")).await;
-        assert!(matches!(&refused, Err(Error::BadDigest(what)) if what.contains(check)), "{refused:?}");
+        assert_matches!(&refused, Err(Error::BadDigest(what)) if what.contains(check));
         assert_eq!(get(&objects, Some(like.id())).await.expect("it is intact"), b"right");
     }
 }
@@ -258,7 +259,7 @@ async fn a_version_that_is_deleted_or_overwritten_during_the_transfer_stays_so()
             Ok(data.into())
         });
         let refused = objects.replicas.repair_data("bucket", "k", id, late.boxed()).await;
-        assert!(matches!(refused, Err(Error::NoSuchVersion)), "{refused:?}");
+        assert_matches!(refused, Err(Error::NoSuchVersion));
         assert_eq!(get(&objects, None).await.ok(), id.is_null().then(|| b"new".to_vec()));
     }
 }
@@ -271,9 +272,9 @@ async fn a_restore_needs_a_write_quorum_and_the_master_key() {
     let (lost, data) = lose(&set, &objects).await;
     let restore =
         async |objects: &Objects| objects.replicas.repair_data("bucket", "k", lost.id(), body(data.clone())).await;
-    assert!(matches!(restore(&set.start()).await, Err(Error::Keys(KeyError::Missing(_)))));
+    assert_matches!(restore(&set.start()).await, Err(Error::Keys(KeyError::Missing(_))));
     set.drives[..2].iter().for_each(|drive| drive.set_offline(true));
-    assert!(matches!(restore(&objects).await, Err(Error::Unavailable(_))));
+    assert_matches!(restore(&objects).await, Err(Error::Unavailable(_)));
     set.drives[1].set_offline(false);
     restore(&objects).await.expect("three drives are a write quorum");
     assert_eq!(get(&objects, None).await.expect("it is restored"), b"secret");

@@ -5,6 +5,7 @@ use super::*;
 use crate::metadata::bucket::lock::{DefaultRetention, Period};
 use crate::metadata::bucket::state::DefaultEncryption;
 use crate::request::replica::pieces::PieceLayout;
+use std::assert_matches;
 use storage_core::clock::{Clock, SystemClock};
 use storage_core::seal::CustomerKey;
 use storage_model::version::guard::{Retention, RetentionMode};
@@ -84,7 +85,7 @@ async fn an_old_replica_is_retained_for_the_whole_default_period_however_it_arri
         let retention = held.guards().retention().expect("the default applies");
         assert_eq!((retention.mode, &held.birth), (RetentionMode::Compliance, &version.birth));
         assert!((arrived + DAY_MILLIS..arrived + DAY_MILLIS + 600_000).contains(&retention.until_millis));
-        assert!(matches!(delete(&objects, version.id).await, Err(Error::Guarded(_))));
+        assert_matches!(delete(&objects, version.id).await, Err(Error::Guarded(_)));
         assert_eq!(apply(&objects, &version, bytes).await, Applied::AlreadyPresent);
         assert_eq!(record(&objects).await.version, held, "a second copy does not extend it");
     }
@@ -219,7 +220,7 @@ async fn a_locked_null_version_is_displaced_with_its_lock_also_in_a_long_history
         assert_eq!(apply(&objects, &newer, b"newer").await, Applied::Applied);
         assert_eq!(get(&objects, Some(VersionId::NULL)).await.expect("k shards"), b"newer");
         assert_eq!(objects.reader.stat("bucket", "k", locked.id).await.expect("R"), Some(locked.clone()));
-        assert!(matches!(delete(&objects, locked.id).await, Err(Error::Guarded(_))));
+        assert_matches!(delete(&objects, locked.id).await, Err(Error::Guarded(_)));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of object tagging: the whole tag set is replaced, on exactly the version that the client specified.
 use super::*;
+use std::assert_matches;
 
 fn tags(text: &str) -> BTreeMap<String, String> {
     BTreeMap::from([("colour".to_owned(), text.to_owned())])
@@ -42,11 +43,11 @@ async fn tags_of_null_keep_its_bytes_and_its_place_and_end_with_it() {
 async fn there_is_nothing_to_tag_on_markers_and_absent_things() {
     let (_set, objects) = store(Versioning::Enabled).await;
     let set = |version| objects.operations.set_tags("bucket", "k", version, tags("red"), None);
-    assert!(matches!(set(None).await, Err(Error::NoSuchKey)));
+    assert_matches!(set(None).await, Err(Error::NoSuchKey));
     let one = put(&objects, b"1").await;
-    assert!(matches!(set(Some(VersionId::NULL)).await, Err(Error::NoSuchVersion)));
+    assert_matches!(set(Some(VersionId::NULL)).await, Err(Error::NoSuchVersion));
     objects.operations.delete("bucket", "k", Some(one.id), Conditions::default(), false).await.expect("W");
-    assert!(matches!(set(Some(one.id)).await, Err(Error::NoSuchVersion)));
+    assert_matches!(set(Some(one.id)).await, Err(Error::NoSuchVersion));
     objects.operations.delete("bucket", "k", None, Conditions::default(), false).await.expect("W");
-    assert!(matches!(set(None).await, Err(Error::DeleteMarker { .. })));
+    assert_matches!(set(None).await, Err(Error::DeleteMarker { .. }));
 }

@@ -1,6 +1,7 @@
 //! Tests the state and the log of a worker whose drive rebuild fails.
 use crate::fixture::body;
 use crate::{Healer, NewObject, Objects, Versioning};
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SystemClock;
@@ -38,7 +39,7 @@ async fn a_rebuild_that_fails_logs_a_warning_and_is_the_last_error_of_its_worker
     };
     let (heal, tombstones) = tokio::select! {
         () = objects.workers().scope(healer.run(&stop)) => unreachable!("it was not stopped"),
-        seen = timeout(Duration::from_secs(60), first_pass) => seen.expect("a pass ends"),
+        seen = timeout(Duration::from_mins(1), first_pass) => seen.expect("a pass ends"),
     };
     assert_eq!((heal.state, heal.last_success_at), (Failing, None));
     assert_eq!((tombstones.state, tombstones.last_success_at), (Waiting, None));
@@ -47,6 +48,6 @@ async fn a_rebuild_that_fails_logs_a_warning_and_is_the_last_error_of_its_worker
     let cause = "too few drives answered to read the change feed";
     assert!(error.contains(cause), "{error}");
     let warnings = log.lines_with("Cannot finish the drive rebuild yet");
-    assert!(matches!(&warnings[..], [line] if line.contains("WARN") && line.contains(cause)), "{warnings:?}");
+    assert_matches!(&warnings[..], [line] if line.contains("WARN") && line.contains(cause), "{warnings:?}");
     assert_eq!(named("heal").unwrap().state, Stopped, "its future was dropped");
 }

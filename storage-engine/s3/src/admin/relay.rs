@@ -28,7 +28,7 @@ const GRACE: Duration = Duration::from_secs(3);
 /// How long a replicator may go without polling before its running commands are given up.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The longest time that a command may take. The slowest ones wait for several answers of a peer.
-const COMMAND_MAX: Duration = Duration::from_secs(120);
+const COMMAND_MAX: Duration = Duration::from_mins(2);
 /// How often a waiting command checks these limits.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 

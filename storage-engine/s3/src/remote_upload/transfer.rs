@@ -25,7 +25,7 @@ pub(super) const WINDOW_CHUNKS: usize = 6;
 /// How long a slow client may take to fill a chunk before it is sent as it is.
 const FILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a transfer waits for its next chunk.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The most parts that a store receives from other sites at once.
 const TRANSFERS_MAX: usize = 64;
 

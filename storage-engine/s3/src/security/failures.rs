@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// The delay for responses to invalid signatures, once a client has had too many failures.
 pub const PENALTY: Duration = Duration::from_secs(2);
 /// The period over which authentication failures are counted.
-const WINDOW: Duration = Duration::from_secs(60);
+const WINDOW: Duration = Duration::from_mins(1);
 /// The maximum number of tracked pairs of client and access key. The oldest is dropped first. They take less than 3 MiB.
 const PAIRS_MAX: usize = 4096;
 /// Characters of an access key that are compared. Longer keys share a count; configured keys are never longer.

@@ -34,7 +34,7 @@ pub struct PaceLimit {
 /// The minimum rate for request bodies: 1 KiB/s after the first 30 s, and no pause longer than a minute. Any working
 /// connection is faster.
 pub const PACE_LIMIT: PaceLimit =
-    PaceLimit { grace: Duration::from_secs(30), bytes_per_second: 1024, silence_max: Duration::from_secs(60) };
+    PaceLimit { grace: Duration::from_secs(30), bytes_per_second: 1024, silence_max: Duration::from_mins(1) };
 
 /// The bytes of a request body that have arrived so far, and the time spent waiting for them.
 #[derive(Clone, Copy, Debug, Default)]

@@ -5,6 +5,7 @@ mod storage;
 use super::*;
 use crate::config::{Group, User};
 use serde_json::{Value, json};
+use std::assert_matches;
 use storage_core::access;
 use storage_object::fixture::Set;
 
@@ -250,7 +251,7 @@ async fn where_the_store_has_master_keys_the_secrets_are_sealed() {
     assert!(held.values().all(|text| !text.contains(name) && !text.contains(&key.secret_key.0)), "{held:?}");
     assert!(accounts(&with_keys().await).await.now().secret(&key.access_key, 0).is_some());
     let without = Accounts::new(set.start(), Declaration::default()).read_made().await;
-    assert!(matches!(&without, Err(Error::Unavailable(why)) if why.contains("encryption_keys_file")), "{without:?}");
+    assert_matches!(&without, Err(Error::Unavailable(why)) if why.contains("encryption_keys_file"));
 }
 
 #[tokio::test]

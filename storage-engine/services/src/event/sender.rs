@@ -29,7 +29,7 @@ const KEYS_AT_ONCE: usize = 16;
 /// How often the change feed position is saved. Events since the last save are delivered again after a crash.
 const KEEP_EVERY: Duration = Duration::from_secs(1);
 /// The shortest and longest pause after a failed delivery.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
+const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_mins(1));
 /// The pause after the store could not be read.
 const STORE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a repeated read of the change feed must wait without an error before the sender no longer counts as failing.

@@ -6,6 +6,7 @@ use crate::config::{EventReceiverSettings, ReceiverKind, Webhook};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,7 +45,7 @@ fn rules_name_receivers_and_events_that_there_are_and_do_not_overlap() {
     }
     for event in ["s3:ObjectAccessed:*", "ObjectCreated:Put", "s3:*", "s3:ObjectCreated", "s3:objectcreated:put", ""] {
         let asked = check(&[rule("", PIPELINE, &["s3:ObjectCreated:Put", event], ("", ""))]);
-        assert!(matches!(asked, Err(RuleError::NeverSent { .. })), "{event}");
+        assert_matches!(asked, Err(RuleError::NeverSent { .. }), "{event}");
     }
     assert_eq!(check(&[rule("", PIPELINE, &[], ("", ""))]), Err(RuleError::NoEvent));
     let same =
@@ -220,7 +221,7 @@ async fn run_until(
     let both = async {
         tokio::select! { () = running => {}, () = watch => {} }
     };
-    tokio::time::timeout(Duration::from_secs(60), both).await.expect("in good time");
+    tokio::time::timeout(Duration::from_mins(1), both).await.expect("in good time");
 }
 
 pub(super) async fn put(objects: &Objects, bucket: &str, key: &str) {

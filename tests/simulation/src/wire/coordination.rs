@@ -34,7 +34,7 @@ use turmoil::Sim;
 const STARTUP: Duration = Duration::from_secs(1);
 /// How long a fault-free network may take to bring progress. The claims of a crashed process end after 15 s, and a link
 /// pauses between its attempts to connect.
-const PROGRESS_MAX: Duration = Duration::from_secs(60);
+const PROGRESS_MAX: Duration = Duration::from_mins(1);
 /// The largest difference between the sites' clocks, in milliseconds.
 const SKEW_MAX_MS: u64 = 1_500;
 

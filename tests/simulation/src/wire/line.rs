@@ -32,9 +32,9 @@ const VERSIONS: usize = 400;
 /// How many tasks push at once.
 const PUSHERS: usize = 24;
 /// How long the network may be rough: most runs take less than a minute.
-const ROUGH_MAX: Duration = Duration::from_secs(300);
+const ROUGH_MAX: Duration = Duration::from_mins(5);
 /// How long all versions may take in the end, on a calm network.
-const ALL_MAX: Duration = Duration::from_secs(600);
+const ALL_MAX: Duration = Duration::from_mins(10);
 /// When the sender should retry a version whose body broke off.
 const RETRY_MS: u64 = 50;
 
@@ -202,7 +202,7 @@ fn run_with(ground: &Ground, options: &Options, has_pools: bool) -> Result<Repor
     // progress.
     let lifetime = if rng.chance(300) { 3_600_000 } else { rng.range(1_000, 6_000) };
     settings.lifetime = Duration::from_millis(if has_pools { lifetime * 4 } else { lifetime });
-    settings.drain = Duration::from_secs(60);
+    settings.drain = Duration::from_mins(1);
     settings.receives_max = rng.range(2, 16) as usize;
     let (observations, counters) = (Arc::new(Mutex::new(Observations::default())), Arc::new(Counters::default()));
     let receiver = Arc::new(TestReceiver { observations: observations.clone(), rng: Mutex::new(Rng::new(rng.bits())) });

@@ -237,6 +237,7 @@ impl ReadBack {
 mod tests {
     use super::*;
     use crate::setup::replication::side::{GrantState, RuleState};
+    use std::assert_matches;
 
     const SINCE: (u64, Option<u64>) = (10, Some(10));
 
@@ -287,13 +288,13 @@ mod tests {
     #[test]
     fn an_unread_peer_or_missing_version_deletes_prevent_replicated() {
         let verdict = |there| read(complete(), there).verdict(&both_ways(), SINCE);
-        assert!(matches!(verdict(Remote::Unshared), Verdict::Blocked(_)));
-        assert!(matches!(verdict(Remote::Unreachable("down".into())), Verdict::Blocked(_)));
+        assert_matches!(verdict(Remote::Unshared), Verdict::Blocked(_));
+        assert_matches!(verdict(Remote::Unreachable("down".into())), Verdict::Blocked(_));
         let state = read(complete(), Remote::Shared(Box::new(complete())));
-        assert!(matches!(
+        assert_matches!(
             state.verdict(&ReplicationTerms { version_deletes: true, ..both_ways() }, SINCE),
             Verdict::Blocked(_)
-        ));
+        );
     }
 
     #[test]

@@ -31,7 +31,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// The longest pause: a store that comes back is found within two seconds.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Age at which a connection is replaced: before the store closes it after an hour, so that no request has to wait.
-const RENEW: Duration = Duration::from_secs(50 * 60);
+const RENEW: Duration = Duration::from_mins(50);
 /// Limit on answer bytes that arrived and were not yet read, for the whole connection. It is so large that it never
 /// applies: a body that is read slowly, for a slow peer, must not hold up other answers. Memory is bounded by the
 /// links' windows and by each stream's own window.

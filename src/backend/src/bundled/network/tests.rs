@@ -4,6 +4,7 @@ use super::*;
 use crate::Interest;
 use crate::fixture::{BUCKET, body, drives, within};
 use isthmus_support::certificate;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use storage_api::serve;
@@ -122,9 +123,7 @@ async fn an_open_tail_goes_on_where_it_was_when_the_store_comes_back() {
     let tasks = served.tasks.clone();
     let (certificates, drives, port) = served.die().await;
     trouble(&store).await;
-    assert!(
-        matches!(store.backlog(BUCKET, None, &Interest::default()).await, Err(Error::Unavailable(why)) if why.contains("127.0.0.1"))
-    );
+    assert_matches!(store.backlog(BUCKET, None, &Interest::default()).await, Err(Error::Unavailable(why)) if why.contains("127.0.0.1"));
     let served = Served::over(certificates, drives, port).await;
     let second = put(&served, "second").await;
     let mut batch = within(tail).await.unwrap().unwrap();
@@ -143,7 +142,7 @@ async fn nobody_but_the_named_replicator_may_ask() {
     for stranger in ["there", "here/store", "there/store"] {
         let store = served.dial(stranger, |_| {}).await;
         trouble(&store).await;
-        assert!(matches!(store.bucket(BUCKET).await, Err(Error::Unavailable(_))), "{stranger}");
+        assert_matches!(store.bucket(BUCKET).await, Err(Error::Unavailable(_)), "{stranger}");
     }
     let counted = || served.node_metrics.snapshot().callers_refused["unknown_client"];
     assert!(counted() >= 3, "{}", counted());
@@ -179,10 +178,10 @@ async fn a_lost_quorum_is_told_and_counted_by_what_was_asked() {
     assert_eq!(lost(), (0, 0));
     memory[..3].iter().for_each(|drive| drive.set_offline(true));
     let read = within(store.stat(BUCKET, "other", version.id)).await;
-    assert!(matches!(read, Err(Error::Unavailable(_))), "{read:?}");
+    assert_matches!(read, Err(Error::Unavailable(_)));
     assert_eq!(lost(), (1, 0));
     let written = within(store.apply_version(BUCKET, version, Some(body(b"bytes")), None)).await;
-    assert!(matches!(written, Err(Error::Unavailable(_))), "{written:?}");
+    assert_matches!(written, Err(Error::Unavailable(_)));
     assert_eq!(lost(), (1, 1));
 }
 
@@ -281,12 +280,12 @@ async fn a_batch_that_is_staged_over_the_network_appears_whole_and_keeps_its_leg
     };
     assert_eq!(store.stage_replica(stage(0, &written), None).await.unwrap(), Applied::NeedsBody);
     store.stage_replica(stage(0, &written), Some(body(b"bytes"))).await.unwrap();
-    assert!(matches!(objects.reader.open("replica", "k", None).await, Err(Error::NoSuchKey)));
+    assert_matches!(objects.reader.open("replica", "k", None).await, Err(Error::NoSuchKey));
     store.stage_replica(stage(1, &held), Some(body(b"bytes"))).await.unwrap();
     let poll = Poll { bucket: "replica".into(), ..Poll::default() };
     within(async { while store.poll_publication(poll.clone()).await.unwrap().unwrap().0.published < 2 {} }).await;
     let opened = objects.reader.open("replica", "k", None).await.unwrap();
     assert_eq!(opened.read(0..5).try_collect::<Vec<_>>().await.unwrap().concat(), b"bytes");
     let deleted = objects.operations.delete("replica", "k", Some(written.id), Default::default(), true).await;
-    assert!(matches!(deleted, Err(Error::Guarded(_))));
+    assert_matches!(deleted, Err(Error::Guarded(_)));
 }

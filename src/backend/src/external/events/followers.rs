@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a notification with a wrong token is reported, unless a valid one arrives.
-const REJECTION_SHOWN: Duration = Duration::from_secs(15 * 60);
+const REJECTION_SHOWN: Duration = Duration::from_mins(15);
 /// SQS keeps a message at least this long, so a shorter failure loses nothing.
-const QUEUE_RETENTION_MIN: Duration = Duration::from_secs(60);
+const QUEUE_RETENTION_MIN: Duration = Duration::from_mins(1);
 const WRONG_TOKEN: &str = "a notification with a wrong token was rejected; set the topic's OpaqueData attribute to the \
                            token in changes.webhook.tokenSecretRef";
 

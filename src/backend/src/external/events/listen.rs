@@ -12,7 +12,7 @@ const SOURCE: Option<&str> = Some("listen");
 /// A connection without a keep-alive message for this long is broken.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The time before a store without the API is asked again.
-const UNSUPPORTED_FOR: Duration = Duration::from_secs(10 * 60);
+const UNSUPPORTED_FOR: Duration = Duration::from_mins(10);
 const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// Listens to a bucket's events, and reconnects after every failure.

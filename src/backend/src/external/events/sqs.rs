@@ -21,7 +21,7 @@ const BATCH: usize = 10;
 /// The number of concurrent requests while the queue has a backlog.
 const READERS_MAX: usize = 16;
 /// How long a message that stays in the queue is reported. SQS hides it for a while after each read.
-const PROBLEM_SHOWN: Duration = Duration::from_secs(5 * 60);
+const PROBLEM_SHOWN: Duration = Duration::from_mins(5);
 /// A full batch of the largest messages, with space for JSON escapes.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 

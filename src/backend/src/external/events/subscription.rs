@@ -18,10 +18,10 @@ use storage_object::bucket::name::DRILL_PREFIX;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// How long AWS may take to apply a change of a bucket's notifications, according to its manual.
-const TAKES_EFFECT_AFTER: Duration = Duration::from_secs(5 * 60);
+const TAKES_EFFECT_AFTER: Duration = Duration::from_mins(5);
 /// The interval between two reads of a bucket's notification configuration. `RECHECK_EVERY` applies while an operator may be
 /// repairing it.
-pub(in crate::external) const CHECK_EVERY: Duration = Duration::from_secs(15 * 60);
+pub(in crate::external) const CHECK_EVERY: Duration = Duration::from_mins(15);
 const RECHECK_EVERY: Duration = Duration::from_secs(10);
 /// The time between scans of a bucket whose new subscription has not shown an event yet.
 const SCAN_EVERY: Duration = Duration::from_secs(15);

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 const SITE: &str = "fra";
 /// How long the nodes may take to elect a primary and to catch up.
-const READY_MAX: Duration = Duration::from_secs(120);
+const READY_MAX: Duration = Duration::from_mins(2);
 /// The pause between two probes.
 const POLL: Duration = Duration::from_millis(100);
 

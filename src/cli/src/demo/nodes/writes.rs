@@ -19,7 +19,7 @@ const AT_ONCE: usize = 8;
 /// The pause before a failed upload goes to the next node.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How long a request may take, and for how long a failed upload is repeated.
-const REQUEST_MAX: Duration = Duration::from_secs(60);
+const REQUEST_MAX: Duration = Duration::from_mins(1);
 
 /// A version whose upload the store has acknowledged.
 #[derive(Clone)]

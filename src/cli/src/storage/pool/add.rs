@@ -25,7 +25,7 @@ use storage_services::config::{PoolSettings, drives_per_set};
 use tokio::time::{Instant, sleep};
 
 /// How long the store may take to format the drives and activate the pool.
-const ACTIVE_WAIT_MAX: Duration = Duration::from_secs(120);
+const ACTIVE_WAIT_MAX: Duration = Duration::from_mins(2);
 
 /// Arguments of `isthmus storage pool add`.
 #[derive(clap::Args, Debug)]

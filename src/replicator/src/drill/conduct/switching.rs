@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// How long the client may take to finish its last call and to list its writes.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
+const CLIENT_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long the cleanup waits for a switch in progress, and for the one that undoes it.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(70);
 

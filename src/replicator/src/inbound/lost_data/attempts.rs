@@ -10,7 +10,7 @@ const VERSIONS_MAX: usize = 10_000;
 /// The maximum length of a remembered failure. It may contain text from a peer.
 const FAILURE_BYTES_MAX: usize = 1_000;
 const BACKOFF_MIN: Duration = Duration::from_secs(2);
-const BACKOFF_MAX: Duration = Duration::from_secs(120);
+const BACKOFF_MAX: Duration = Duration::from_mins(2);
 
 /// The attempts by bucket, key and version ID.
 #[derive(Default)]

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 const POLL: Duration = Duration::from_millis(100);
 /// How long the import may be unable to run before the restore ends.
-const OBSTACLE_MAX: Duration = Duration::from_secs(60);
+const OBSTACLE_MAX: Duration = Duration::from_mins(1);
 /// How long the import may take to stop.
 const END_MAX: Duration = Duration::from_secs(10);
 /// The imports share their memory, so more buckets at a time would only add listings.

@@ -34,7 +34,7 @@ use tokio::sync::Semaphore;
 const VERSIONS_AT_ONCE: usize = 32;
 const FETCHES_MAX: usize = 64;
 /// How long a peer may take to answer any read.
-const PEER_TIMEOUT: Duration = Duration::from_secs(60);
+const PEER_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Selects the versions to fetch, by the site that wrote them.
 #[derive(Clone, Copy, PartialEq, Eq)]

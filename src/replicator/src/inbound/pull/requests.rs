@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long restored buckets may take to get their links.
-const LINKS_TIMEOUT: Duration = Duration::from_secs(60);
+const LINKS_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long a complete restore waits for the end of the site's resync, which other peers can hold up.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(200);

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 /// The chunks of a transfer count as abandoned once the newest is this old, in milliseconds (one week).
 const AGE_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Time between two runs. The first run comes early enough for a process that is restarted every day.
-const EVERY: Duration = Duration::from_secs(3600);
+const EVERY: Duration = Duration::from_hours(1);
 
 pub(crate) async fn run(store: Arc<dyn Store>, rules: watch::Receiver<Resources>, clock: Arc<dyn Clock>) {
     let worker = Worker::start("stale-chunks");

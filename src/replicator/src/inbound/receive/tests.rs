@@ -1,6 +1,7 @@
 //! Tests each permission of an inbound grant against every kind of version that requires it.
 use isthmus_rule::allow::{Permission, Refusal, may_apply};
 use isthmus_rule::{Grant, PeerDoc};
+use std::assert_matches;
 use storage_model::version::{Birth, Hlc, Order, Origin, Purges, Stamp, Tags, Version, VersionId, VersionKind};
 
 fn id() -> VersionId {
@@ -86,8 +87,8 @@ fn a_grant_for_delete_markers_covers_their_removal_and_no_other_permanent_delete
     for removal in [removed(None), removed(Some((VersionKind::DeleteMarker, "fra")))] {
         assert_eq!(decide(peer(true, false), &removal), Ok(Permission::IfMarker));
         assert_eq!(decide(peer(true, true), &removal), Ok(Permission::Granted));
-        assert!(matches!(decide(peer(false, false), &removal), Err(Refusal::Deletes { .. })));
+        assert_matches!(decide(peer(false, false), &removal), Err(Refusal::Deletes { .. }));
     }
     let object = removed(Some((VersionKind::Object, "fra")));
-    assert!(matches!(decide(peer(true, false), &object), Err(Refusal::VersionDeletes { .. })));
+    assert_matches!(decide(peer(true, false), &object), Err(Refusal::VersionDeletes { .. }));
 }

@@ -23,7 +23,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The shorter pause between two checks while clients may be waiting.
 const URGENT_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause before a fence that did not work is tried out again. Each trial edits a bucket's policy twice.
-const TRIAL_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const TRIAL_INTERVAL: Duration = Duration::from_mins(5);
 /// The search for writes at a standby takes a query for each bucket, so a large site searches less often.
 const SEARCH_PER_LINK: Duration = Duration::from_millis(50);
 

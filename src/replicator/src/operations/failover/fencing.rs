@@ -21,7 +21,7 @@ const GRACE: Duration = Duration::from_secs(3);
 const AT_ONCE: usize = 16;
 const BATCH: usize = 256;
 /// How long a client's write to a standby degrades the site.
-const STRAY_REPORTED: Duration = Duration::from_secs(3600);
+const STRAY_REPORTED: Duration = Duration::from_hours(1);
 
 /// The site's groups, each with the fence that its resource has chosen.
 pub(super) type Roles = Vec<(Group, Option<Fence>)>;

@@ -24,7 +24,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The longest pause between two steps of an unfinished migration.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The pause between two checks of a finished migration.
-const PAUSE_FINISHED: Duration = Duration::from_secs(600);
+const PAUSE_FINISHED: Duration = Duration::from_mins(10);
 /// How long the link's errors are not reported after a new request, which may have come with the remedy.
 const REMEDY_GRACE: Duration = Duration::from_secs(10);
 /// The largest backlog that is measured at every step, so that its end is noticed at once.

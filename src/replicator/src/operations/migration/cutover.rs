@@ -37,7 +37,7 @@ const ROUND_KEYS: usize = 1_000;
 /// The longest time between two rounds during the comparison of the whole bucket.
 const ROUND_INTERVAL: Duration = Duration::from_secs(30);
 /// The time limit for copying and comparing the keys of one round.
-const ROUND_TIMEOUT: Duration = Duration::from_secs(600);
+const ROUND_TIMEOUT: Duration = Duration::from_mins(10);
 /// The longest hold of writes. New multipart uploads may be held for as long again before it.
 const HOLD: Duration = Duration::from_secs(20);
 /// The pause between two checks of what a hold is waiting for.

@@ -32,7 +32,7 @@ const POLL: Duration = Duration::from_millis(200);
 const PEERS_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// A restore fails after this long without progress, so that it does not surprise anybody much later.
-const STALL_MAX: Duration = Duration::from_secs(900);
+const STALL_MAX: Duration = Duration::from_mins(15);
 
 pub(super) struct Run {
     pub site: Arc<Site>,

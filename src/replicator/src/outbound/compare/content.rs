@@ -99,6 +99,7 @@ mod tests {
     use crate::outbound::compare::tests::peer;
     use bytes::Bytes;
     use isthmus_backend::bundled::BundledStore;
+    use std::assert_matches;
     use std::sync::Arc;
     use storage_core::clock::SystemClock;
     use storage_drive::Drive;
@@ -138,10 +139,10 @@ mod tests {
         assert_eq!(ask(Some(peer("logs", "")), "logs", span("a/2", id)).await, one(Content::Absent));
         let beyond = Span { offset: 2, ..span("a/1", id) };
         let answer = ask(Some(peer("logs", "")), "logs", beyond).await;
-        assert!(matches!(&answer, Answer::Contents(all) if matches!(all[0], Content::Unreadable(_))), "{answer:?}");
-        assert!(matches!(ask(Some(peer("other", "")), "logs", span("a/1", id)).await, Answer::Refused(_)));
-        assert!(matches!(ask(None, "logs", span("a/1", id)).await, Answer::Refused(_)));
+        assert_matches!(&answer, Answer::Contents(all) if matches!(all[0], Content::Unreadable(_)));
+        assert_matches!(ask(Some(peer("other", "")), "logs", span("a/1", id)).await, Answer::Refused(_));
+        assert_matches!(ask(None, "logs", span("a/1", id)).await, Answer::Refused(_));
         let suspended = PeerDoc { suspend: true, ..peer("logs", "") };
-        assert!(matches!(ask(Some(suspended), "logs", span("a/1", id)).await, Answer::Unavailable(_)));
+        assert_matches!(ask(Some(suspended), "logs", span("a/1", id)).await, Answer::Unavailable(_));
     }
 }

@@ -22,7 +22,7 @@ use storage_object::DocumentKind;
 pub(crate) const TOPIC: &str = "current";
 /// The size of an answer, by an estimate that allows for the worst escaping.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+const ANSWER_TIMEOUT: Duration = Duration::from_mins(2);
 /// The pauses before a page is read again while changes may be in flight.
 pub(crate) const PAUSES_MILLIS: &[u64] = &[100, 400, 1_000, 1_500];
 

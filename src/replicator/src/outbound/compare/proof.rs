@@ -43,7 +43,7 @@ pub struct Pace {
 
 /// The longest rest after a page. A page that took long, or failed after all its attempts, was slow for other reasons
 /// than its size, and the proof must come to its end all the same.
-const REST_MAX: Duration = Duration::from_secs(60);
+const REST_MAX: Duration = Duration::from_mins(1);
 
 /// What a page costs apart from reading its versions. By default, it limits a site to five pages per second.
 const PAGE_OVERHEAD: Duration = Duration::from_millis(4);
@@ -54,7 +54,7 @@ const RECHECKED_MAX: usize = 256;
 
 /// The pause between verification passes at a target that charges per request. A pass takes at least one request per
 /// 1,000 versions.
-const PAID_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
+const PAID_PAUSE: Duration = Duration::from_hours(24);
 
 /// A link's verification is overdue if no pass finishes for this long.
 const OVERDUE_MILLIS: u64 = 30 * 86_400_000;

@@ -37,9 +37,9 @@ const ATTEMPTS: u32 = 5;
 /// The pause before a comparison request is retried.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long one answer may take: the peer reads the keys of a page from its drives, while others wait too.
-const ANSWER_MAX: Duration = Duration::from_secs(120);
+const ANSWER_MAX: Duration = Duration::from_mins(2);
 /// How long a peer may take to scan its external store. A broken connection ends the wait earlier.
-const SCAN_MAX: Duration = Duration::from_secs(6 * 3600);
+const SCAN_MAX: Duration = Duration::from_hours(6);
 
 /// Why a comparison did not finish.
 #[derive(Debug, thiserror::Error)]

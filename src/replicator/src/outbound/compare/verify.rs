@@ -40,7 +40,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(10);
 /// How long to wait for a link that is just starting.
 const START_MAX: Duration = Duration::from_secs(5);
 /// The longest pause before a comparison is restarted. The first is one second, and each further one is twice as long.
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+const RETRY_PAUSE_MAX: Duration = Duration::from_mins(1);
 
 /// The settings of one link's comparison.
 pub struct Comparison {

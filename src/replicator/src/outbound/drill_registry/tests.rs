@@ -52,7 +52,7 @@ fn set() -> Resources {
 
 #[test]
 fn a_canary_is_a_rule_and_a_grant_of_its_own_for_one_peer_and_nothing_else() {
-    let drills = drills(true, Duration::from_secs(60), None);
+    let drills = drills(true, Duration::from_mins(1), None);
     let (mut with_canary, bucket) = (set(), canary(ID));
     drills.lay_over(&mut with_canary, "fra");
     assert_eq!(
@@ -79,14 +79,14 @@ fn a_canary_is_a_rule_and_a_grant_of_its_own_for_one_peer_and_nothing_else() {
 #[test]
 fn a_canary_of_another_process_runs_no_link_here() {
     let mut with_canary = set();
-    drills(false, Duration::from_secs(60), None).lay_over(&mut with_canary, "fra");
+    drills(false, Duration::from_mins(1), None).lay_over(&mut with_canary, "fra");
     assert_eq!(with_canary, set());
 }
 
 #[tokio::test]
 async fn a_cut_breaks_the_canarys_way_alone_and_ends_with_its_canary_at_the_latest() {
     let drills = drills(true, Duration::from_secs(1), None);
-    assert!(drills.set_fault(ID, Cut::BOTH, Fence::None, Duration::from_secs(3600)));
+    assert!(drills.set_fault(ID, Cut::BOTH, Fence::None, Duration::from_hours(1)));
     let fault = drills.fault(ID).unwrap();
     assert!(fault.until.is_some_and(|until| until <= Instant::now() + Duration::from_secs(1)), "{fault:?}");
     let is_refused = |bucket: &str| drills.is_refused("ams", "r/b", bucket);
@@ -107,7 +107,7 @@ async fn a_live_cut_names_its_links_and_no_other_and_changes_no_document() {
     let drilled = DrilledLink { name: link("uid-orders", "ams"), rule: "orders".into() };
     let places = vec![DrillPrefix { bucket: "orders".into(), prefix: place("", ID) }];
     let live = LivePart { links: vec![drilled.clone()], incoming: vec!["uid-there/b".into()], places: places.clone() };
-    let drills = drills(true, Duration::from_secs(60), Some(live));
+    let drills = drills(true, Duration::from_mins(1), Some(live));
     let mut unchanged = set();
     drills.lay_over(&mut unchanged, "fra");
     assert_eq!((unchanged, drills.granting(peer("ams"), "orders").inbound), (set(), vec![]));

@@ -385,7 +385,7 @@ mod tests {
         tokio::pin!(taking);
         assert!(futures::poll!(taking.as_mut()).is_pending(), "two fly already");
         drop(in_flight);
-        let second = tokio::time::timeout(Duration::from_secs(60), taking).await;
+        let second = tokio::time::timeout(Duration::from_mins(1), taking).await;
         assert!(second.is_ok(), "one of fifty bulk versions goes before it, not all");
     }
 

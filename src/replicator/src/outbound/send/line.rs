@@ -22,7 +22,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The fewest connections that can use up the ports of a NAT, and how long it may keep them after they have closed.
 const NAT_PORTS_MIN: usize = 16;
-const NAT_HOLD: Duration = Duration::from_secs(300);
+const NAT_HOLD: Duration = Duration::from_mins(5);
 
 /// The sending end of a watch channel that holds the connection to a peer, or `None` while it is disconnected.
 pub type ConnectionState = watch::Sender<Option<FarEnd>>;

@@ -16,7 +16,7 @@ const TOPIC: &str = "buckets";
 /// How often idle members confirm that they agree.
 const IDLE_MILLIS: u64 = 5_000;
 /// How long a peer may take to apply a message, which can create hundreds of buckets.
-const CALL_MAX: Duration = Duration::from_secs(60);
+const CALL_MAX: Duration = Duration::from_mins(1);
 /// The pauses after an exchange that did not succeed. A peer that returns or consents ends them.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);

@@ -17,7 +17,7 @@ const TOPIC: &str = "windows";
 /// How long a site holds a request whose answer has not changed.
 const HOLD_MAX: Duration = Duration::from_secs(20);
 /// How long a request may take, which includes the hold.
-const CALL_MAX: Duration = Duration::from_secs(60);
+const CALL_MAX: Duration = Duration::from_mins(1);
 /// The pause between two requests, and that after a failure.
 const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);

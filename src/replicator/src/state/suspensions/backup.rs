@@ -16,7 +16,7 @@ const PREFIX: &str = "suspension/";
 /// The journal's entry with the highest revision.
 const REVISION: &str = "suspensions-revision";
 /// How often the copies are compared without a command, because the store may have been replaced or upgraded.
-const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_mins(1);
 /// The pause after a failure. It is short, because links wait for the first success.
 const RETRY: Duration = Duration::from_millis(500);
 /// How long a command waits for the store. The copy is otherwise written later.

@@ -4,6 +4,7 @@ use crate::client::{LARGE, SMALL};
 use crate::cluster::Server;
 use crate::{DEADLINE, Verdict, Violation, within};
 use futures::FutureExt;
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_drive::memory::MemoryDisk;
@@ -30,7 +31,7 @@ impl Simulation {
                         (Some(pool), 1) => drop(objects.pools.drain_pool(pool).await),
                         _ => {
                             let verdict = clients.check_listing(&objects).await;
-                            assert!(matches!(verdict, Ok(()) | Err(Violation::Unreadable(_))), "{verdict:?}");
+                            assert_matches!(verdict, Ok(()) | Err(Violation::Unreadable(_)));
                         }
                     }
                 };

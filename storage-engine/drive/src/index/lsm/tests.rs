@@ -4,6 +4,7 @@ use super::*;
 use crate::memory::{Loss, MemoryDisk, MemoryTable};
 use proptest::collection::vec;
 use proptest::prelude::*;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -41,7 +42,7 @@ fn keys(numbers: std::ops::Range<u32>, len: Option<usize>) -> RowChanges {
 fn merged_into(lsm: &LsmTree, runs: usize) {
     let (mut state, begun) = (lsm.shared.state.lock(), std::time::Instant::now());
     while state.runs.len() > runs {
-        assert!(begun.elapsed() < Duration::from_secs(60), "{} runs stay", state.runs.len());
+        assert!(begun.elapsed() < Duration::from_mins(1), "{} runs stay", state.runs.len());
         state = lsm.shared.wait(state, true);
     }
 }
@@ -150,8 +151,8 @@ fn a_reader_that_may_not_wait_is_told_so_and_harms_nothing() {
     lsm.commit(keys(3..4, Some(4))).unwrap();
     disk.set_cold(true);
     let cached = lsm.cached().unwrap();
-    assert!(matches!(cached.get(b"k00000001"), Err(Error::Uncached)));
-    assert!(matches!(cached.range(b"k", b"l", 9), Err(Error::Uncached)));
+    assert_matches!(cached.get(b"k00000001"), Err(Error::Uncached));
+    assert_matches!(cached.range(b"k", b"l", 9), Err(Error::Uncached));
     assert_eq!(cached.get(b"k00000003").unwrap(), Some(vec![3, 0, 0, 0]), "it is in the memtable");
     assert_eq!(lsm.get(b"k00000001").unwrap(), Some(vec![1, 0, 0, 0]));
     assert_eq!(all(&*cached).len(), 4, "both share what was read");
@@ -180,7 +181,7 @@ fn a_flipped_bit_is_an_error_and_the_index_does_not_open_again() {
             let damaged = Arc::new(disk.power_cut(Loss::None));
             damaged.flip(&file, offset);
             if let Ok(lsm) = open(&damaged) {
-                assert!(matches!(lsm.get(b"k00000001"), Err(Error::Damaged(_))), "{file} at {offset}");
+                assert_matches!(lsm.get(b"k00000001"), Err(Error::Damaged(_)), "{file} at {offset}");
                 assert!(lsm.commit(Vec::new()).is_err());
             }
             assert!(open(&damaged).is_err(), "{file} at {offset}");
@@ -215,7 +216,7 @@ fn a_disk_without_room_takes_rows_and_saves_them_once_it_has_some() {
         let lsm = open(&disk).unwrap();
         disk.set_free(Some(free));
         lsm.commit(keys(0..3, Some(9))).unwrap();
-        assert!(matches!(lsm.save(), Err(Error::Full)));
+        assert_matches!(lsm.save(), Err(Error::Full));
         (3..60).for_each(|n| lsm.commit(keys(n..n + 1, Some(9))).unwrap());
         disk.set_free(None);
         let mut state = lsm.shared.state.lock();

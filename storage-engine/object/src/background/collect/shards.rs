@@ -24,7 +24,7 @@ pub(crate) const SHORT_GRACE: Duration = Duration::from_secs(15);
 /// Blobs that a drive frees at a time; its writes wait meanwhile.
 const BLOBS_AT_ONCE: usize = 250;
 /// How often the collector reconsiders the unreferenced blobs that it could not free.
-const RECHECK_KEPT_EVERY: Duration = Duration::from_secs(600);
+const RECHECK_KEPT_EVERY: Duration = Duration::from_mins(10);
 /// The time that each blob which Object Lock keeps adds to [`RECHECK_KEPT_EVERY`]. A drive can have millions of them.
 const RECHECK_DELAY_PER_LOCKED: Duration = Duration::from_millis(10);
 /// A drive that logs more records than this in one grace period is busy.

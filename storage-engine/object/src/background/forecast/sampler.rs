@@ -9,7 +9,7 @@ use std::time::Duration;
 use storage_core::worker::{self, Worker};
 
 /// The time between two samples. The longest history then has 2,880 points.
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
+const SAMPLE_INTERVAL: Duration = Duration::from_mins(1);
 
 impl Sample {
     /// Returns `None` if the space of an active pool is unknown.

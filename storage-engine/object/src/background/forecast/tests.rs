@@ -103,7 +103,7 @@ async fn the_health_report_has_a_forecast_after_an_hour_although_a_drive_was_awa
             if minute == 59 {
                 assert_eq!(objects.store_health().forecast.unwrap().outlook, Outlook::TooLittleHistory);
             }
-            tokio::time::sleep(Duration::from_secs(60)).await;
+            tokio::time::sleep(Duration::from_mins(1)).await;
         }
     };
     tokio::select! {

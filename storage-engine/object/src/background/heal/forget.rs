@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 /// The time between two raises of the garbage collection floor. Each raise makes all drives write their superblocks.
-const RAISE_EVERY: Duration = Duration::from_secs(600);
+const RAISE_EVERY: Duration = Duration::from_mins(10);
 /// The longest time between two sweeps over all keys.
 const SWEEP_EVERY: Duration = Duration::from_hours(7 * 24);
 /// Collection is overdue if it has not reached the end of the change feed for this long.

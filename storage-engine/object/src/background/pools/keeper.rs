@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// The shortest and the longest pause between two passes.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
 /// How long a pool change waits for other readers. A node without a primary caches the map for a second, and a client
 /// that listens for events reads them within that time too.
 const READERS_WAIT: Duration = Duration::from_millis(1_500);

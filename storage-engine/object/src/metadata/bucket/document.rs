@@ -233,6 +233,7 @@ mod tests {
     use super::*;
     use crate::Versioning;
     use crate::fixture::Set;
+    use std::assert_matches;
 
     fn written(at: u64, origin: &str, text: Option<&str>) -> BucketDocument {
         let stamp = Stamp::new(Hlc::from_millis(at), Origin::new(origin));
@@ -264,10 +265,10 @@ mod tests {
         );
         assert_eq!(objects.buckets.bucket_documents("abc").await.unwrap().len(), 1);
         let huge = Some("x".repeat(TEXT_BYTES_MAX + 1));
-        assert!(matches!(
+        assert_matches!(
             objects.buckets.set_bucket_document("abc", DocumentKind::Tags, huge).await,
             Err(Error::Invalid(_))
-        ));
+        );
     }
 
     #[tokio::test]
@@ -277,7 +278,7 @@ mod tests {
         objects.buckets.set_bucket_document("abc", DocumentKind::Policy, Some("{}".into())).await.unwrap();
         objects.bucket_admin.delete_bucket("abc").await.unwrap();
         let gone = objects.buckets.set_bucket_document("abc", DocumentKind::Policy, None).await;
-        assert!(matches!(gone, Err(Error::NoSuchBucket(_))));
+        assert_matches!(gone, Err(Error::NoSuchBucket(_)));
         objects.buckets.create_bucket("abc", Versioning::Enabled).await.unwrap();
         assert_eq!(objects.buckets.bucket_document("abc", DocumentKind::Policy).await.unwrap(), None);
     }

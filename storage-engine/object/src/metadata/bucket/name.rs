@@ -35,6 +35,7 @@ pub fn check(name: &str) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn names_follow_the_rules_of_s3() {
@@ -59,7 +60,7 @@ mod tests {
             "xn--abc",
             "abc--x-s3",
         ] {
-            assert!(matches!(check(bad), Err(Error::InvalidBucketName { .. })), "{bad:?}");
+            assert_matches!(check(bad), Err(Error::InvalidBucketName { .. }), "{bad:?}");
         }
     }
 }

@@ -196,6 +196,7 @@ impl Buckets {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn the_bucket_of_a_replica_may_name_an_id() {
@@ -204,6 +205,6 @@ mod tests {
         for text in [format!("logs@{id}"), format!("logs@{}", id.as_simple())] {
             assert_eq!(ReplicaBucket::parse(&text).unwrap(), ReplicaBucket { name: "logs", id: Some(BucketId(id)) });
         }
-        assert!(matches!(ReplicaBucket::parse("logs@7"), Err(Error::NoSuchBucket(name)) if name == "logs"));
+        assert_matches!(ReplicaBucket::parse("logs@7"), Err(Error::NoSuchBucket(name)) if name == "logs");
     }
 }

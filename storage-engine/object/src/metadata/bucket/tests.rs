@@ -3,6 +3,7 @@ use super::*;
 use crate::Objects;
 use crate::fixture::{Set, versions, write};
 use crate::set::ballot::NewId;
+use std::assert_matches;
 use storage_model::version::{Hlc, Origin, Stamp, Version, VersionKind};
 
 const ON: Versioning = Versioning::Enabled;
@@ -14,7 +15,7 @@ async fn one_of_many_creators_makes_the_bucket() {
     let made = futures::future::join_all(processes.iter().map(|o| o.buckets.create_bucket("abc", ON))).await;
     assert_eq!(made.iter().filter(|m| m.is_ok()).count(), 1, "{made:?}");
     assert!(made.iter().all(|m| matches!(m, Ok(_) | Err(Error::BucketExists))), "{made:?}");
-    assert!(matches!(processes[0].buckets.create_bucket("A", ON).await, Err(Error::InvalidBucketName { .. })));
+    assert_matches!(processes[0].buckets.create_bucket("A", ON).await, Err(Error::InvalidBucketName { .. }));
 }
 
 #[tokio::test]
@@ -46,8 +47,8 @@ async fn a_document_says_all_of_the_bucket_to_the_next_process() {
     let next = set.start();
     assert_eq!(next.buckets.bucket_to_read("abc").await.unwrap(), bucket);
     assert_eq!(next.buckets.list().await.unwrap(), [bucket]);
-    assert!(matches!(next.bucket_admin.set_versioning("abc", Versioning::Unversioned).await, Err(Error::Invalid(_))));
-    assert!(matches!(next.buckets.bucket_to_read("abd").await, Err(Error::NoSuchBucket(_))));
+    assert_matches!(next.bucket_admin.set_versioning("abc", Versioning::Unversioned).await, Err(Error::Invalid(_)));
+    assert_matches!(next.buckets.bucket_to_read("abd").await, Err(Error::NoSuchBucket(_)));
 }
 
 #[tokio::test]
@@ -55,22 +56,23 @@ async fn only_a_bucket_without_live_versions_is_deleted_and_its_successor_is_emp
     let objects = Set::new().start();
     let bucket = objects.buckets.create_bucket("abc", ON).await.unwrap();
     let marker = write(&objects, &bucket, "k", NewId::Fresh, VersionKind::DeleteMarker).await;
-    assert!(matches!(objects.bucket_admin.delete_bucket("abc").await, Err(Error::BucketNotEmpty)));
+    assert_matches!(objects.bucket_admin.delete_bucket("abc").await, Err(Error::BucketNotEmpty));
     objects.buckets.confirm_bucket(&bucket).await.unwrap();
 
     let mut purge = Version::blank("k", marker.id());
     purge.purges = Stamp::new(Hlc::from_millis(1), Origin::new("here")).into();
     objects.sets.first().join_components(bucket.id, purge, |_| 0).await.unwrap();
     objects.bucket_admin.delete_bucket("abc").await.unwrap();
-    assert!(matches!(objects.buckets.bucket_to_read("abc").await, Err(Error::NoSuchBucket(_))));
-    assert!(matches!(objects.bucket_admin.delete_bucket("abc").await, Err(Error::NoSuchBucket(_))));
+    assert_matches!(objects.buckets.bucket_to_read("abc").await, Err(Error::NoSuchBucket(_)));
+    assert_matches!(objects.bucket_admin.delete_bucket("abc").await, Err(Error::NoSuchBucket(_)));
     assert!(objects.buckets.list().await.unwrap().is_empty());
 
     let again = objects.buckets.create_bucket("abc", ON).await.unwrap();
     assert_ne!(again.id, bucket.id);
     assert!(versions(&objects, "abc").await.is_empty());
-    assert!(
-        matches!(objects.buckets.confirm_bucket(&bucket).await, Err(Error::NoSuchBucket(_))),
+    assert_matches!(
+        objects.buckets.confirm_bucket(&bucket).await,
+        Err(Error::NoSuchBucket(_)),
         "an old write is not acked"
     );
 }
@@ -141,7 +143,7 @@ async fn a_delete_that_died_halfway_hinders_nobody() {
                 match next.buckets.confirm_bucket(&bucket).await {
                     Ok(()) => {
                         next.bucket_admin.set_versioning("abc", ON).await.unwrap();
-                        assert!(matches!(next.bucket_admin.delete_bucket("abc").await, Err(Error::BucketNotEmpty)));
+                        assert_matches!(next.bucket_admin.delete_bucket("abc").await, Err(Error::BucketNotEmpty));
                     }
                     // The last message of the dead process arrived late and completed its delete.
                     Err(Error::NoSuchBucket(_)) => _ = next.buckets.create_bucket("abc", ON).await.unwrap(),

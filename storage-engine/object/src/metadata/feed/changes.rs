@@ -224,6 +224,7 @@ mod tests {
     use super::*;
     use crate::fixture::{Set, body};
     use crate::{NewObject, Versioning};
+    use std::assert_matches;
     use storage_drive::interface::DriveMirror;
 
     #[tokio::test]
@@ -262,7 +263,7 @@ mod tests {
         };
         let both = async { futures::join!(waits, recreated) };
         let (result, now) = tokio::time::timeout(RECHECK / 2, both).await.expect("before the next look");
-        assert!(matches!(&result, Err(Error::NoSuchBucket(name)) if name == "bucket"), "{result:?}");
+        assert_matches!(&result, Err(Error::NoSuchBucket(name)) if name == "bucket");
         assert_ne!(now, former);
         objects.operations.put("bucket", "k", NewObject::default(), body("bytes")).await.expect("W");
         let read = objects.feed.changes("bucket", None, 10).await.expect("a change");
@@ -294,7 +295,7 @@ mod tests {
             }
         };
         let read =
-            tokio::time::timeout(Duration::from_secs(60), read).await.expect("it is not shown again, nor waited for");
+            tokio::time::timeout(Duration::from_mins(1), read).await.expect("it is not shown again, nor waited for");
         assert!(read.cursor.has_passed(&head));
     }
 }

@@ -118,7 +118,7 @@ async fn is_acknowledged(roles: &FailoverRoles, meanwhile: impl Future<Output = 
 async fn neither_idle_time_nor_a_short_pause_holds_a_write() {
     let drives = Drives::default();
     let roles = watched(&drives).await;
-    assert!(is_acknowledged(&roles, tokio::time::sleep(Duration::from_secs(60))).await);
+    assert!(is_acknowledged(&roles, tokio::time::sleep(Duration::from_mins(1))).await);
     assert!(is_acknowledged(&roles, async { drives.skip(4_999) }).await);
     assert!(is_acknowledged(&roles, tokio::time::advance(Duration::from_millis(4_700))).await);
 }

@@ -14,7 +14,7 @@ pub const OPERATION: &str = "Passes";
 /// The prefix of the system objects that hold the cursors.
 pub(super) const PREFIX: &str = "pass/";
 /// How often a pass saves its cursor, which bounds the work that a restart repeats.
-const SAVE_EVERY: Duration = Duration::from_secs(60);
+const SAVE_EVERY: Duration = Duration::from_mins(1);
 
 /// A pass of the store whose cursor is kept in a system object. It is listed until it is dropped.
 pub(crate) struct Pass<C> {

@@ -194,6 +194,7 @@ pub(crate) fn check(checksum: &UploadChecksum) -> Result<(), Error> {
 mod tests {
     use super::*;
     use md5::Md5;
+    use std::assert_matches;
     use storage_model::version::{Hlc, Origin, VersionId};
 
     fn part(body: &[u8]) -> SystemDocument {
@@ -254,14 +255,14 @@ mod tests {
             assemble(&refs.iter().map(|r| (*r).clone()).collect::<Vec<_>>(), &stored, None, &BTreeMap::new())
         };
         assert!(with(&[&one, &three]).is_ok());
-        assert!(matches!(with(&[]), Err(Error::Invalid(_))));
-        assert!(matches!(with(&[&two, &one]), Err(Error::InvalidPartOrder)));
-        assert!(matches!(with(&[&one, &one]), Err(Error::InvalidPartOrder)));
-        assert!(matches!(with(&[&one, &two, &three]), Err(Error::EntityTooSmall(2))));
-        assert!(matches!(with(&[&PartRef { number: 9, ..one.clone() }]), Err(Error::InvalidPart(9))));
-        assert!(matches!(with(&[&PartRef { etag: two.etag.clone(), ..one.clone() }]), Err(Error::InvalidPart(1))));
+        assert_matches!(with(&[]), Err(Error::Invalid(_)));
+        assert_matches!(with(&[&two, &one]), Err(Error::InvalidPartOrder));
+        assert_matches!(with(&[&one, &one]), Err(Error::InvalidPartOrder));
+        assert_matches!(with(&[&one, &two, &three]), Err(Error::EntityTooSmall(2)));
+        assert_matches!(with(&[&PartRef { number: 9, ..one.clone() }]), Err(Error::InvalidPart(9)));
+        assert_matches!(with(&[&PartRef { etag: two.etag.clone(), ..one.clone() }]), Err(Error::InvalidPart(1)));
         let wrong = BTreeMap::from([("sha256".to_owned(), "x".to_owned())]);
-        assert!(matches!(with(&[&PartRef { checksums: wrong, ..one.clone() }]), Err(Error::InvalidPart(1))));
+        assert_matches!(with(&[&PartRef { checksums: wrong, ..one.clone() }]), Err(Error::InvalidPart(1)));
     }
 
     #[test]
@@ -274,13 +275,13 @@ mod tests {
         };
         let crc = stored[&1].content.checksums["crc32"].clone();
         assert_eq!(with(None, "crc32", &crc).unwrap().checksums["crc32"], crc, "what was verified is kept");
-        assert!(matches!(with(None, "crc32", "AAAAAA=="), Err(Error::BadDigest(_))));
+        assert_matches!(with(None, "crc32", "AAAAAA=="), Err(Error::BadDigest(_)));
         let sha256 = BASE64.encode(sha2::Sha256::digest(sha2::Sha256::digest(b"hello")));
         for said in [sha256.clone(), format!("{sha256}-1")] {
             assert!(with(Some(&of_parts), "sha256", &said).is_ok(), "{said}");
         }
-        assert!(matches!(with(Some(&of_parts), "sha256", &format!("{sha256}-2")), Err(Error::BadDigest(_))));
-        assert!(matches!(with(None, "sha256", &sha256), Err(Error::Invalid(_))), "there is none of the whole");
+        assert_matches!(with(Some(&of_parts), "sha256", &format!("{sha256}-2")), Err(Error::BadDigest(_)));
+        assert_matches!(with(None, "sha256", &sha256), Err(Error::Invalid(_)), "there is none of the whole");
     }
 
     #[test]

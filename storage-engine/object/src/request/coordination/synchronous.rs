@@ -23,7 +23,7 @@ const RECEIPTS_MAX: usize = 256;
 /// The most unacknowledged versions that are remembered. Beyond it, the oldest count as acknowledged.
 const UNACKNOWLEDGED_MAX: usize = 10_000;
 /// How long a rule is reported as failing after one of its committed writes has timed out.
-const TIMEOUT_REPORTED: Duration = Duration::from_secs(60);
+const TIMEOUT_REPORTED: Duration = Duration::from_mins(1);
 
 /// A bucket and one of its keys or rules.
 type Name = (String, String);

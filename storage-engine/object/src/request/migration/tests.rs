@@ -1,6 +1,7 @@
 //! Tests of the migration state on in-memory drives.
 use crate::fixture::{Set, begin_migration, body, end_migration};
 use crate::{Error, NewObject, Versioning};
+use std::assert_matches;
 
 #[tokio::test]
 async fn no_local_write_is_acknowledged_until_the_migration_ends() {
@@ -11,10 +12,10 @@ async fn no_local_write_is_acknowledged_until_the_migration_ends() {
     assert!(objects.buckets.confirm_bucket(&before).await.is_err(), "a write that began earlier");
     objects.bucket_admin.set_versioning("abc", Versioning::Enabled).await.unwrap();
     let objects = set.start();
-    assert!(matches!(
+    assert_matches!(
         objects.operations.put("abc", "k", NewObject::default(), body("x")).await,
         Err(Error::Unavailable(_))
-    ));
+    );
     end_migration(&objects, "abc").await;
     objects.operations.put("abc", "k", NewObject::default(), body("x")).await.unwrap();
 }

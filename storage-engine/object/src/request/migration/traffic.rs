@@ -16,7 +16,7 @@ const LOG_BYTES_MAX: usize = 512 << 10;
 /// The bytes that each logged key is charged besides its length, so that the number of short keys is bounded too.
 const ENTRY_BYTES: usize = 8;
 /// How long an error is reported, and how often one is logged.
-const ERROR_LIFETIME: Duration = Duration::from_secs(60);
+const ERROR_LIFETIME: Duration = Duration::from_mins(1);
 
 /// The in-memory state of one bucket's migration.
 pub(super) struct Traffic {

@@ -384,6 +384,7 @@ mod tests {
     use crate::Versioning;
     use crate::fixture::{Set, versions, write};
     use crate::set::ballot::NewId;
+    use std::assert_matches;
     use storage_model::version::{Ballot, Birth, Hlc, Order, Origin, Stamp};
     use uuid::Uuid;
 
@@ -456,7 +457,7 @@ mod tests {
         }
         let list = ListQuery { limit: 9, ..ListQuery::default() };
         let listed = list_versions(&set.start_without(&[0, 1, 3]).sets, bucket.id, list).await;
-        assert!(matches!(listed, Err(Error::Unavailable(_))), "{listed:?}");
+        assert_matches!(listed, Err(Error::Unavailable(_)));
     }
 
     #[tokio::test]

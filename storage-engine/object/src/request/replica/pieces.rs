@@ -332,6 +332,7 @@ mod tests {
     use crate::fixture::{Set, body};
     use crate::{NewObject, Objects, Versioning};
     use futures::TryStreamExt;
+    use std::assert_matches;
     use storage_core::clock::{Clock, SystemClock};
 
     const PIECE: u64 = PIECE_BYTES_MIN;
@@ -395,18 +396,18 @@ mod tests {
             .replicas
             .put_piece("logs", version.id, layout, 2, 7, body(whole[2 * PIECE as usize..].to_vec()))
             .await;
-        assert!(matches!(lie, Err(Error::BadDigest(_))), "{lie:?}");
+        assert_matches!(lie, Err(Error::BadDigest(_)));
         assert!(put(&there, &version, &whole, layout, 0).await.is_ok());
-        assert!(matches!(
+        assert_matches!(
             there.replicas.put_piece("logs", version.id, layout, 3, 0, body("")).await,
             Err(Error::Invalid(_))
-        ));
+        );
         for number in [1, 2] {
             put(&there, &version, &whole, layout, number).await.unwrap();
         }
         version.birth.as_mut().unwrap().crc64nvme ^= 1;
         let lie = there.replicas.apply_pieces("logs", version.clone(), layout, None).await;
-        assert!(matches!(lie, Err(Error::BadDigest(_))), "{lie:?}");
+        assert_matches!(lie, Err(Error::BadDigest(_)));
         assert!(there.replicas.pieces("logs", version.id, layout).await.unwrap().is_empty());
         assert!(there.reader.versions("logs", "key").await.unwrap().is_empty());
     }

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -236,7 +237,7 @@ async fn a_flip_is_read_around_and_never_given() {
     assert!(store.read(&record, 0..2_500_000).await.unwrap() == body);
     (0..3).for_each(|slot| store.damage(slot, 30));
     let err = store.read(&record, 0..2_500_000).await.unwrap_err();
-    assert!(matches!(err, Error::Corrupt(_)), "{err}");
+    assert_matches!(err, Error::Corrupt(_), "{err}");
 }
 
 #[tokio::test]
@@ -245,7 +246,7 @@ async fn drives_that_are_away_make_a_body_unavailable_not_corrupt() {
     let (record, _) = store.write(&bytes(1000), BodyClaims::default()).await.unwrap();
     (0..3).for_each(|slot| *store.shelves[slot].is_offline.lock() = true);
     let err = store.read(&record, 0..1000).await.unwrap_err();
-    assert!(matches!(err, Error::Unavailable(_)), "{err}");
+    assert_matches!(err, Error::Unavailable(_), "{err}");
 }
 
 #[tokio::test]
@@ -258,7 +259,7 @@ async fn a_drive_that_breaks_in_the_middle_is_left_out_while_a_write_quorum_stan
 
     let four_of_eight = store(8, 4, &[(0, 0), (1, 300_000), (4, 0), (6, 2_000_000)]);
     let err = four_of_eight.write(&body, BodyClaims::default()).await.unwrap_err();
-    assert!(matches!(err, Error::Unavailable(_)), "{err}");
+    assert_matches!(err, Error::Unavailable(_), "{err}");
     assert_eq!(four_of_eight.held(), 0, "nothing remains");
 }
 
@@ -268,14 +269,14 @@ async fn what_the_client_said_of_the_body_must_hold_and_nothing_remains_if_not()
     let sized = |size| BodyClaims { size_bytes: Some(size), ..BodyClaims::default() };
     let store = store(4, 2, &[]);
     let short = store.write(&body, sized(6_000_001)).await.unwrap_err();
-    assert!(matches!(short, Error::Body(_)), "{short}");
+    assert_matches!(short, Error::Body(_), "{short}");
     let long = store.write(&body, sized(5_999_999)).await.unwrap_err();
-    assert!(matches!(long, Error::BadDigest(_)), "{long}");
+    assert_matches!(long, Error::BadDigest(_), "{long}");
     let md5 = store.write(&body, BodyClaims { md5: Some([7; 16]), ..sized(6_000_000) }).await.unwrap_err();
-    assert!(matches!(md5, Error::BadDigest(_)), "{md5}");
+    assert_matches!(md5, Error::BadDigest(_), "{md5}");
     let broken = chunks(&body).take(3).chain(stream::iter([Err(std::io::Error::other("reset"))])).boxed();
     let broken = store.set.blobs().store_body(broken, BodyClaims::default(), None).await.unwrap_err();
-    assert!(matches!(broken, Error::Body(_)), "{broken}");
+    assert_matches!(broken, Error::Body(_), "{broken}");
     assert_eq!(store.held(), 0);
     assert!(store.write(&body, sized(6_000_000)).await.is_ok());
 }

@@ -21,7 +21,7 @@ use storage_object::{Error, ListMarker, ListQuery, NewObject, Objects};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-const LOOK_EVERY: Duration = Duration::from_secs(300);
+const LOOK_EVERY: Duration = Duration::from_mins(5);
 /// The target size of an inventory file. A file is built in memory, and ends with the listing page that exceeds this size.
 const FILE_BYTES: usize = 8 << 20;
 

@@ -15,7 +15,7 @@ use storage_object::{Error, ListMarker, ListPage, ListQuery, Objects};
 use tokio::time::Instant;
 
 /// The pause between two passes doubles up to this, because a real conflict can last for days.
-const PAUSE_MAX: Duration = Duration::from_secs(3_600);
+const PAUSE_MAX: Duration = Duration::from_hours(1);
 
 /// How far one bucket has been compared with the tombstones of one peer.
 pub struct Sweep {

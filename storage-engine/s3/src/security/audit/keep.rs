@@ -19,7 +19,7 @@ use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
 /// How often the audit directory is checked for finished files.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const LOOK_EVERY: Duration = Duration::from_mins(1);
 const DAY_MILLIS: u64 = 24 * 60 * 60 * 1000;
 
 /// The background task that moves finished audit files into the audit bucket.

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 /// How often the audit log is checked for new lines to send.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The longest pause after a failed delivery.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const PAUSE_MAX: Duration = Duration::from_mins(1);
 /// The most bytes in a batch, unless its only line is longer, as one about a thousand long keys can be.
 const BATCH_BYTES_MAX: u64 = 8 << 20;
 /// The file in the audit directory that records how far lines have been delivered.

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// The longest wait for memory. Clients usually time out after 60 s, and they retry a 503.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for a turn. A refusal would waste what has been transferred, so the client decides when to give up.
-const TURN_WAIT_MAX: Duration = Duration::from_secs(300);
+const TURN_WAIT_MAX: Duration = Duration::from_mins(5);
 /// How long a request waits before connections are closed for it. Memory usually becomes free sooner, and a client may have
 /// paused a download only because its own upload is waiting.
 const RECLAIM_AFTER: Duration = Duration::from_secs(5);

@@ -45,7 +45,7 @@ mod tests {
     async fn what_is_no_tls_is_no_line() {
         let (mut client, server) = tokio::io::duplex(64);
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-        let refused = handshake(server, config(), Duration::from_secs(3600)).await;
+        let refused = handshake(server, config(), Duration::from_hours(1)).await;
         assert_eq!(refused.map(|_| ()).map_err(|e| e.kind()), Err(io::ErrorKind::InvalidData));
     }
 }

@@ -8,6 +8,7 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P521_SHA512_FI
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::json;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -88,7 +89,7 @@ async fn a_session_holds_on_every_node_until_it_ends_or_its_key_does() {
         assert_eq!(roster.signer("ann", Some(&keys.token), now).err(), Some(SignerError::Token));
     }
     let again = here.begin_session(&keys.access_key, 3_600, None).await;
-    assert!(matches!(again, Err(AssumeError::Denied(_))), "{again:?}");
+    assert_matches!(again, Err(AssumeError::Denied(_)));
     let mut declared = declared();
     declared.users[0].disabled = true;
     here.declare(declared).unwrap();
@@ -152,7 +153,7 @@ async fn the_policy_of_a_session_narrows_and_never_widens() {
         assert_eq!([may(&user, "s3:GetObject"), may(&user, "s3:PutObject")], [gets, puts], "{key} {narrowed_to}");
     }
     let wrong = accounts.begin_session("ann", 900, policy("s3:Gte")).await;
-    assert!(matches!(wrong, Err(AssumeError::Policy(_))), "{wrong:?}");
+    assert_matches!(wrong, Err(AssumeError::Policy(_)));
 }
 
 #[tokio::test]
@@ -197,7 +198,7 @@ async fn a_web_identity_gets_the_policies_of_its_subject_and_its_claim() {
         assert!(why.contains(said), "{said}: {why}");
     }
     let forged = begin(token(&second, "1", &claims("system:serviceaccount:ml:mlflow"))).await;
-    assert!(matches!(forged, Err(AssumeError::Token(TokenError::Invalid(_)))), "{forged:?}");
+    assert_matches!(forged, Err(AssumeError::Token(TokenError::Invalid(_))));
     assert!(begin("no token".into()).await.is_err());
 
     // A key that is not known yet is looked for, but not for everybody who asks.
@@ -298,7 +299,7 @@ async fn a_restricted_key_cannot_escape_its_policy() {
     accounts.carry_out(import(json!({"policy": "readonly"}))).await.unwrap();
     let signer = |key: &str, token: Option<&str>| accounts.now().signer(key, token, objects.now_millis());
     assert_eq!(signer(&earlier.access_key, Some(&earlier.token)).err(), Some(SignerError::Ended));
-    assert!(matches!(accounts.begin_session("app", 900, Some(everything)).await, Err(AssumeError::Denied(_))));
+    assert_matches!(accounts.begin_session("app", 900, Some(everything)).await, Err(AssumeError::Denied(_)));
 
     accounts.carry_out(AccountRequest::Adopt { from: "old".into() }).await.unwrap();
     for disabled in [true, false] {

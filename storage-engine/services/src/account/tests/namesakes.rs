@@ -1,6 +1,7 @@
 //! Tests users who have the same name at two sites.
 use super::*;
 use crate::account::sharing::{Request, Response, UserDigests};
+use std::assert_matches;
 use storage_model::version::{AccessList, Origin, Stamp};
 
 fn managed(id: &str, secret: &str) -> (Declaration, ManagedAccounts) {
@@ -77,7 +78,7 @@ async fn a_later_comparison_joins_namesakes_and_unknown_names_are_not_recorded()
     for (is_namesake, expected) in [(true, "bob(at fra)"), (false, "bob")] {
         let namesakes = [("bob".into(), is_namesake), ("nobody".into(), true)].into();
         let response = store.share(Request::Separate { peer: "fra".into(), namesakes }).await.unwrap();
-        assert!(matches!(response, Response::Separated(names) if names.len() == usize::from(is_namesake)));
+        assert_matches!(response, Response::Separated(names) if names.len() == usize::from(is_namesake));
         assert_eq!(owner(&store, "fra"), expected);
     }
 }

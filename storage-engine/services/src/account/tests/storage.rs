@@ -2,6 +2,7 @@
 use super::*;
 use crate::account::entry::{Entry, Kind};
 use proptest::prelude::*;
+use std::assert_matches;
 use storage_object::system::document::DocumentContent;
 
 pub async fn write_document(objects: &Objects, text: String) {
@@ -133,7 +134,7 @@ async fn check_history(steps: Vec<(u8, [usize; 2], bool)>) {
     };
     for (kind, names, flag) in steps {
         let result = store.carry_out(request(kind, names.map(|index| NAMES[index]), flag)).await;
-        assert!(matches!(result, Ok(_) | Err(Error::Invalid(_))), "{result:?}");
+        assert_matches!(result, Ok(_) | Err(Error::Invalid(_)));
         assert_eq!(view(store.now()), view(accounts(&objects).await.now()));
         let (_, table) = store.snapshot();
         for (id, entry) in table.iter().filter(|(id, _)| id.kind == Kind::User && id.name != "ann") {

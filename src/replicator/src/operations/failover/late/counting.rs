@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The pause between two counts while late writes may still arrive, and afterwards. A client can settle a key at any time.
 const PAUSE_WHILE_ARRIVING: Duration = Duration::from_secs(5);
-const PAUSE_WHILE_PENDING: Duration = Duration::from_secs(300);
+const PAUSE_WHILE_PENDING: Duration = Duration::from_mins(5);
 /// A pause is at least this many times as long as the count took.
 const PAUSE_FACTOR: u32 = 50;
 

@@ -75,7 +75,7 @@ async fn until(processes: &mut [&mut Process], fact: impl Fn(&[usize]) -> bool) 
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), wait).await.expect("the fact comes in time");
+    tokio::time::timeout(Duration::from_mins(1), wait).await.expect("the fact comes in time");
 }
 
 #[tokio::test]
@@ -103,7 +103,7 @@ async fn a_claim_that_is_not_renewed_ends_here_before_another_gets_it() {
     until(&mut [&mut a], |owned| owned == [1]).await;
     let lease = a.held[&link(0)].clone();
     journal.set_full(true);
-    tokio::time::timeout(Duration::from_secs(60), lease.lost()).await.expect("it is lost with the journal away");
+    tokio::time::timeout(Duration::from_mins(1), lease.lost()).await.expect("it is lost with the journal away");
     assert!(!lease.is_held());
     journal.set_full(false);
     let other = ClaimRequest { at_least: 0, lease: TERMS.lease, patience: Duration::ZERO };
@@ -117,7 +117,7 @@ async fn a_claim_that_is_not_renewed_ends_here_before_another_gets_it() {
 #[tokio::test]
 async fn a_process_that_leaves_in_good_order_is_followed_at_once() {
     let journal = MemoryJournal::default();
-    let long = LeaseTiming { lease: Duration::from_secs(600), ..TERMS };
+    let long = LeaseTiming { lease: Duration::from_mins(10), ..TERMS };
     let a = Arc::new(Claims::new(Arc::new(journal.clone()), "a".into(), long));
     let _wanted = a.want();
     let Ok(Claimed::Owned(lease)) = a.claim(&link(0), 7).await else { panic!("it is free") };

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 const PAUSE: Duration = Duration::from_secs(3);
 /// Pause before refused credentials are tried again, unless their files change. Many servers lock an access key after
 /// wrong signatures, which would hit its other users too.
-const REFUSED_PAUSE: Duration = Duration::from_secs(60);
+const REFUSED_PAUSE: Duration = Duration::from_mins(1);
 /// The pause before a check that was denied is retried. New permissions take a while to apply.
 const DENIED_PAUSE: Duration = Duration::from_secs(10);
 /// While the target denies versions, how often a test write (canary) checks whether it denies the whole link.

@@ -56,7 +56,7 @@ mod tests {
     async fn of_rows_that_wait_together_each_gets_its_own_answer() {
         let (journal, writer) = (MemoryJournal::default(), MapWriter::default());
         let link = LinkId { rule: "r".into(), bucket: "b".into(), peer: "p".into() };
-        let terms = ClaimRequest { at_least: 2, lease: Duration::from_secs(600), patience: Duration::ZERO };
+        let terms = ClaimRequest { at_least: 2, lease: Duration::from_mins(10), patience: Duration::ZERO };
         let Ok(Claim::Owned { epoch }) = journal.claim(&link, "one", terms).await else { panic!("nobody else has it") };
         let write = async |(key, epoch): (&str, u64)| {
             let row =

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// A shared listing is requested only while this many keys are being sent.
 pub(super) const BUSY_KEYS: usize = 16;
 /// How long a listing is trusted.
-const AGE_MAX: Duration = Duration::from_secs(60);
+const AGE_MAX: Duration = Duration::from_mins(1);
 /// The shortest time between shared listings. It bounds their cost where new keys are scattered among existing ones.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// A listing is discarded after attempts on this many keys, which bounds its memory to about 2 MiB.

@@ -22,7 +22,7 @@ const BATCH_PAGES: usize = 128;
 /// How many records a sweep may read for each tombstone that the feed has left.
 const SWEPT_PER_TOMBSTONE: usize = 8;
 /// How long a sweep runs before new changes have their turn.
-const SWEEP_TURN: Duration = Duration::from_secs(60);
+const SWEEP_TURN: Duration = Duration::from_mins(1);
 /// The most buckets whose own places are saved. After a restart, the next sweep finds what the others have skipped.
 const SAVED_PLACES_MAX: usize = 256;
 

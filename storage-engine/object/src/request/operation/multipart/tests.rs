@@ -4,6 +4,7 @@ use crate::fixture::{Set, body, versions, write};
 use crate::metadata::upload::read_upload;
 use crate::metadata::upload::size::{open_upload_size, open_upload_sizes};
 use crate::{Collector, Objects};
+use std::assert_matches;
 use storage_model::version::VersionKind;
 
 async fn upload(objects: &Objects, key: &str) -> String {
@@ -115,7 +116,7 @@ async fn complete_again_answers_the_same_and_an_abort_comes_too_late() {
         )
         .await;
         assert_eq!(complete(&objects, &id, &one).await.unwrap(), first);
-        assert!(matches!(objects.operations.abort_upload("bucket", "k", &id).await, Err(Error::NoSuchUpload)));
+        assert_matches!(objects.operations.abort_upload("bucket", "k", &id).await, Err(Error::NoSuchUpload));
         assert_eq!(objects.sets.read_key(bucket.id, "k").await.unwrap()[0].version, newer.version);
     }
 }
@@ -126,12 +127,12 @@ async fn an_aborted_upload_makes_nothing_and_takes_nothing() {
     let id = upload(&objects, "k").await;
     let one = part(&objects, "k", &id, 1, b"x").await;
     objects.operations.abort_upload("bucket", "k", &id).await.unwrap();
-    assert!(matches!(complete(&objects, &id, &one).await, Err(Error::NoSuchUpload)));
-    assert!(matches!(objects.operations.abort_upload("bucket", "k", &id).await, Err(Error::NoSuchUpload)));
+    assert_matches!(complete(&objects, &id, &one).await, Err(Error::NoSuchUpload));
+    assert_matches!(objects.operations.abort_upload("bucket", "k", &id).await, Err(Error::NoSuchUpload));
     let late = objects.operations.upload_part("bucket", "k", &id, 2, BodyClaims::default(), body("y")).await;
-    assert!(matches!(late, Err(Error::NoSuchUpload)));
+    assert_matches!(late, Err(Error::NoSuchUpload));
     for unknown in ["", "x", "../../../../../../../../../../etc", &"0".repeat(32)] {
-        assert!(matches!(objects.operations.abort_upload("bucket", "k", unknown).await, Err(Error::NoSuchUpload)));
+        assert_matches!(objects.operations.abort_upload("bucket", "k", unknown).await, Err(Error::NoSuchUpload));
     }
     assert!(versions(&objects, "bucket").await.is_empty());
 }
@@ -156,7 +157,7 @@ async fn a_crash_at_any_call_of_complete_leaves_one_outcome() {
             match &aborted {
                 Ok(()) => {
                     assert!(acked.is_err() && seen.is_empty(), "after {calls} calls");
-                    assert!(matches!(again, Err(Error::NoSuchUpload)), "after {calls} calls");
+                    assert_matches!(again, Err(Error::NoSuchUpload), "after {calls} calls");
                 }
                 Err(Error::NoSuchUpload) => {
                     assert_eq!(seen.len(), 1, "after {calls} calls");
@@ -229,7 +230,7 @@ async fn a_condition_that_does_not_hold_leaves_the_upload_open() {
         .operations
         .complete_upload("bucket", "k", &id, vec![one.clone()], BTreeMap::new(), only_new.clone())
         .await;
-    assert!(matches!(refused, Err(Error::PreconditionFailed(_))));
+    assert_matches!(refused, Err(Error::PreconditionFailed(_)));
     write(&objects, &bucket, "k", NewId::Fresh, VersionKind::DeleteMarker).await;
     objects.operations.complete_upload("bucket", "k", &id, vec![one], BTreeMap::new(), only_new).await.unwrap();
     assert_eq!(versions(&objects, "bucket").await.len(), 3);
@@ -242,7 +243,7 @@ async fn a_part_uploaded_again_replaces_the_first() {
     let old = part(&objects, "k", &id, 1, b"old").await;
     let new = part(&objects, "k", &id, 1, b"newer").await;
     assert_eq!(objects.operations.parts("bucket", "k", &id).await.unwrap().1.len(), 1);
-    assert!(matches!(complete(&objects, &id, &old).await, Err(Error::InvalidPart(1))));
+    assert_matches!(complete(&objects, &id, &old).await, Err(Error::InvalidPart(1)));
     assert_eq!(complete(&objects, &id, &new).await.unwrap().birth.unwrap().size_bytes, 5);
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the decisions of an import.
 use super::*;
+use std::assert_matches;
 use storage_model::version::VersionId;
 use storage_model::version::guard::Retention;
 
@@ -107,11 +108,11 @@ fn a_restore_adds_what_is_missing_and_changes_nothing_else() {
     let copied = object(1, 10, "a");
     let tagged = Version { tags: Some(Tags::new(stamp(20), [("a".into(), "b".into())].into())), ..copied.clone() };
     let deleted = Version { purges: stamp(20).into(), ..copied.clone() };
-    assert!(matches!(restore.plan(Some(&copied), None, NOW), Step::Copy(_)));
+    assert_matches!(restore.plan(Some(&copied), None, NOW), Step::Copy(_));
     assert_eq!(restore.plan(Some(&copied), Some(&tagged), NOW), Step::Equal);
     assert_eq!(restore.plan(Some(&deleted), Some(&copied), NOW), Step::Equal);
     assert_eq!(restore.plan(Some(&copied), Some(&deleted), NOW), Step::Excluded);
-    assert!(matches!(restore.plan(Some(&copied), Some(&object(1, 10, "b")), NOW), Step::Stuck(_)));
+    assert_matches!(restore.plan(Some(&copied), Some(&object(1, 10, "b")), NOW), Step::Stuck(_));
 }
 
 #[test]

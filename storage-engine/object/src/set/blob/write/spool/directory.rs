@@ -17,7 +17,7 @@ const THREADS_MAX: usize = 4;
 /// A directory has failed if one job runs for this long, or if its queue does not move for this long.
 const HUNG_AFTER: Duration = Duration::from_secs(15);
 /// How long a directory gets no new files after an error.
-const AVOIDED_FOR: Duration = Duration::from_secs(60);
+const AVOIDED_FOR: Duration = Duration::from_mins(1);
 
 type Job = Box<dyn FnOnce() + Send>;
 
