@@ -5,7 +5,7 @@ pub mod amqp;
 pub mod kafka;
 pub mod nats;
 
-use anyhow::anyhow;
+use anyhow::{Context, anyhow};
 use async_trait::async_trait;
 use isthmus_support::https;
 use rustls::ClientConfig;
@@ -31,8 +31,11 @@ pub struct Login<'a> {
 
 impl Login<'_> {
     fn read(broker: &Broker) -> anyhow::Result<Login<'_>> {
-        let ca = broker.ca_file.as_deref().map(text_file::load).transpose()?;
-        let tls = broker.tls.then(|| https::tls(ca.as_deref().map(str::as_bytes))).transpose()?;
+        let ca = match &broker.ca_file {
+            Some(file) => Some(text_file::read_pem(file).with_context(|| format!("read {}", file.display()))?),
+            None => None,
+        };
+        let tls = broker.tls.then(|| https::tls(ca.as_deref())).transpose()?;
         let password = broker.password_file.as_deref().map(text_file::load).transpose()?;
         let password = password.map(|text| text.trim_end().to_owned());
         Ok(Login { servers: &broker.servers, tls, user: broker.user.as_deref(), password })

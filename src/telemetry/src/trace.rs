@@ -122,7 +122,7 @@ pub async fn flush() {
 impl Traces {
     fn of(settings: &ExportSettings) -> Result<Traces, Error> {
         let ca = settings.ca.as_ref().map(|path| {
-            text_file::read(path).map(String::into_bytes).map_err(|e| Error {
+            text_file::read_pem(path).map_err(|e| Error {
                 variable: "OTEL_EXPORTER_OTLP_CERTIFICATE",
                 value: path.display().to_string(),
                 why: format!("cannot read the file ({e})"),

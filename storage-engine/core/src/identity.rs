@@ -289,10 +289,7 @@ fn parse_root_store(path: &Path, pem: &[u8]) -> Result<RootCertStore, Error> {
 }
 
 async fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    text_file::read_async(path)
-        .await
-        .map(String::into_bytes)
-        .map_err(|source| Error::Read { path: path.into(), source })
+    text_file::read_pem_async(path).await.map_err(|source| Error::Read { path: path.into(), source })
 }
 
 fn configs(files: &IdentityFiles, bytes: &FileBytes) -> Result<Configs, Error> {

@@ -35,17 +35,40 @@ pub async fn read_async(path: &Path) -> io::Result<String> {
     tokio::task::spawn_blocking(move || read(path)).await?
 }
 
+/// Reads certificates or a key. Tools write names in any encoding between the PEM sections, and the parser skips that text, so
+/// bytes that cannot be decoded are no error. Within a section, the parser refuses their replacement.
+///
+/// # Errors
+/// The file cannot be read, or is too large.
+pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
+    let bytes = read_bounded(File::open(path)?)?;
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned().into_bytes())
+}
+
+/// Reads a PEM file without blocking the runtime.
+///
+/// # Errors
+/// Those of [`read_pem`].
+pub async fn read_pem_async(path: &Path) -> io::Result<Vec<u8>> {
+    let path = path.to_owned();
+    tokio::task::spawn_blocking(move || read_pem(&path)).await?
+}
+
 /// Reads a stream such as standard input to its end.
 ///
 /// # Errors
 /// Those of the stream and of [`decode`], or [`ErrorKind::InvalidData`] if the stream is too long.
 pub fn read_from(stream: impl Read) -> io::Result<String> {
+    decode(&read_bounded(stream)?)
+}
+
+fn read_bounded(stream: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     stream.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > BYTES_MAX {
         return Err(io::Error::new(ErrorKind::InvalidData, format!("it is larger than {} MiB", BYTES_MAX >> 20)));
     }
-    decode(&bytes)
+    Ok(bytes)
 }
 
 /// Decodes the contents of a file.
@@ -95,6 +118,21 @@ mod tests {
             let error = decode(&bytes).unwrap_err();
             assert!(error.kind() == ErrorKind::InvalidData && error.to_string().starts_with(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn a_certificate_loads_whatever_the_encoding_of_the_name_above_it() {
+        use rustls::pki_types::{CertificateDer, pem::PemObject};
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let load = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            CertificateDer::from_pem_slice(&read_pem(file.path()).unwrap()).ok().map(|der| der.to_vec())
+        };
+
+        let named = b"friendlyName: Z\xfcrich\n-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----\n";
+        assert_eq!(load(named), Some(vec![1, 2, 3]));
+        assert_eq!(load(b"-----BEGIN CERTIFICATE-----\nAQ\xfcID\n-----END CERTIFICATE-----\n"), None);
     }
 
     #[test]

@@ -39,10 +39,6 @@ pub struct AddressClient {
     timeout: Duration,
 }
 
-async fn read(file: &Path) -> anyhow::Result<String> {
-    text_file::read_async(file).await.with_context(|| format!("read {}", file.display()))
-}
-
 impl AddressClient {
     /// Creates a client for `url` that trusts the CAs in `ca_file`, or the system's if it is `None`.
     ///
@@ -55,10 +51,12 @@ impl AddressClient {
         timeout: Duration,
     ) -> anyhow::Result<AddressClient> {
         let ca = match ca_file {
-            Some(file) => Some(read(file).await?),
+            Some(file) => {
+                Some(text_file::read_pem_async(file).await.with_context(|| format!("read {}", file.display()))?)
+            }
             None => None,
         };
-        let transport = Transport::new(ca.as_deref().map(str::as_bytes)).map_err(|why| match ca_file {
+        let transport = Transport::new(ca.as_deref()).map_err(|why| match ca_file {
             Some(file) => anyhow!("{}: {why}", file.display()),
             None => why,
         })?;
@@ -163,7 +161,8 @@ impl AddressClient {
 
     async fn token(&self) -> anyhow::Result<Option<String>> {
         let Some(file) = &self.token_file else { return Ok(None) };
-        Ok(Some(read(file).await?.trim().to_owned()))
+        let token = text_file::read_async(file).await.with_context(|| format!("read {}", file.display()))?;
+        Ok(Some(token.trim().to_owned()))
     }
 
     async fn authorization(&self) -> anyhow::Result<Option<HeaderValue>> {
