@@ -220,7 +220,7 @@ pub async fn leave(args: &LeaveArgs) -> u8 {
     if !others.is_empty() {
         say!(
             "The other members remove {peer} too, at once or when they return: {others}. Repeat this command at any that \
-             runs an earlier release, or shares neither accounts nor introductions. Then rotate the keys that {peer} knew."
+             shares neither accounts nor introductions. Then rotate the keys that {peer} knew."
         );
     }
     warn_of_team_keys(args).await;

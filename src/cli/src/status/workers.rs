@@ -1,7 +1,6 @@
 //! `isthmus status --workers`: lists the background workers of a replicator and its store, with their state and last error.
 use crate::shared::client::{api, call};
 use crate::shared::output::{self, Format, or_dash};
-use crate::shared::socket;
 use isthmus_report::WorkersReport;
 use isthmus_support::exit;
 use std::path::Path;
@@ -12,13 +11,6 @@ use storage_core::worker::{WorkerState, WorkerStatus};
 pub(crate) async fn show(site: &Path, format: Format) -> u8 {
     let report = match call(site, api::LIST_WORKERS).send().await {
         Ok(report) => report,
-        // The request has no arguments, so a socket only refuses it if it lacks the route.
-        Err(socket::Error::Refused(_)) if !crate::shared::target::is_remote(site) => {
-            let why = "the process runs an older release that does not report its workers; upgrade it";
-            let report = WorkersReport { store_error: Some(why.into()), ..WorkersReport::default() };
-            output::data_or(format, &report, || eprintln!("UNKNOWN  {why}"));
-            return exit::UNKNOWN;
-        }
         Err(e) => return e.report(),
     };
     let (code, headline) = verdict(&report);

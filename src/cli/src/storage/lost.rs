@@ -9,11 +9,6 @@ use isthmus_support::exit;
 pub async fn run(request: &RequestArgs) -> u8 {
     let report = match all_pages(request).await {
         Ok(report) => report,
-        // The first request has no arguments, so a socket only refuses it if it lacks the route.
-        Err(socket::Error::Refused(_)) if !crate::shared::target::is_remote(&request.socket) => {
-            eprintln!("UNKNOWN  the process runs an older release that does not list lost versions; upgrade it");
-            return exit::UNKNOWN;
-        }
         Err(e) => return e.report(),
     };
     let (code, headline) = verdict(&report);

@@ -8,12 +8,6 @@ use isthmus_report::sites::SitesReport;
 use serde_json::json;
 
 pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
-    // Earlier releases listed the links here.
-    if ["find", "page", "all"].iter().any(|name| visit.params.has(name)) {
-        let query = visit.head.uri.query().unwrap_or_default();
-        return Ok(Reply::Redirect { to: format!("/replication?{query}"), notice: None });
-    }
-
     let (report, view, groups, requests) = tokio::join!(
         visit.client.call(api::GET_STATUS, &[("fresh", "true")]),
         sites::read(visit),

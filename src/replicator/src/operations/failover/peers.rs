@@ -27,10 +27,10 @@ pub(super) struct Message {
     pub group: String,
     pub state: Group,
     pub ask: Ask,
-    /// The buckets that the switch does not wait for. An earlier release ignores them, and so only waits longer.
+    /// The buckets that the switch does not wait for.
     #[serde(default)]
     pub skipped: BTreeSet<String>,
-    /// What the sender says about itself. An earlier release sends none.
+    /// What the sender says about itself.
     #[serde(default)]
     pub status: Option<Status>,
     #[serde(default)]
@@ -56,8 +56,8 @@ pub(super) struct Reply {
     /// Why the site refuses the request or is not ready, if that is so.
     #[serde(default, rename = "cause")]
     pub obstacle: Option<Obstacle>,
-    /// The obstacle as text, which is all that an earlier release sends and reads.
-    #[serde(rename = "obstacle")]
+    /// The obstacle as text. It is part of the protocol, but every supported release reads the field above.
+    #[serde(rename = "obstacle", skip_deserializing)]
     pub obstacle_text: Option<String>,
     /// Whether the site's store is full or read-only.
     #[serde(default)]
@@ -141,8 +141,7 @@ impl Peers {
         };
 
         self.groups.note_answer(name, site, reply.status());
-        let as_text = reply.obstacle_text.take().map(|text| Obstacle::from_text(&text));
-        reply.obstacle = reply.obstacle.or(as_text).map(Obstacle::shortened);
+        reply.obstacle = reply.obstacle.map(Obstacle::shortened);
         let own = self.groups.hear(name, site, reply.state.clone()).await?;
         self.groups.hear_incidents(name, &reply.incidents).await;
 
@@ -239,13 +238,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reply_keeps_the_text_of_its_obstacle_where_an_earlier_release_reads_it() {
+    fn a_reply_has_its_obstacle_as_text_and_in_parts() {
         let reply = serde_json::json!(Reply::default().with_obstacle(Some(Obstacle::new("it is suspended").lasting())));
         assert_eq!(reply["obstacle"], "manual action is needed: it is suspended");
         assert_eq!(reply["cause"]["is_lasting"], true);
-
-        let earlier: Reply = serde_json::from_str(r#"{"state":null,"obstacle":"why","now":9}"#).unwrap();
-        assert_eq!((earlier.obstacle, earlier.obstacle_text.as_deref()), (None, Some("why")));
     }
 
     #[test]

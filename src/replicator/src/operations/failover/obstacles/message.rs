@@ -45,12 +45,6 @@ impl Obstacle {
         error.downcast::<Obstacle>().unwrap_or_else(|error| Obstacle::new(error.to_string()))
     }
 
-    /// Reads the text that is all an earlier release sends.
-    pub fn from_text(text: &str) -> Self {
-        let (remedy, what) = Remedy::read(text);
-        Obstacle::new(what).lasting_if(remedy == Remedy::ManualAction)
-    }
-
     /// Truncates the obstacle's texts, to limit what a peer can make this site save.
     pub fn shortened(self) -> Self {
         let cut = |text: String| text.chars().take(CHARS_MAX).collect::<String>();
@@ -72,7 +66,6 @@ impl Obstacle {
     }
 }
 
-/// Writes the text that an earlier release reads.
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let remedy = if self.is_lasting { Remedy::ManualAction } else { Remedy::Waiting };
@@ -102,14 +95,13 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_release_and_this_one_agree_on_what_is_lasting() {
+    fn a_lasting_obstacle_asks_for_manual_action() {
         let text = "manual action is needed: it is braked; run: isthmus rule release logs";
-        let obstacle = Obstacle::from_text(text);
+        let obstacle = Obstacle::new("it is braked; run: isthmus rule release logs").lasting();
         assert_eq!(Obstacle::of(obstacle.clone().into()).to_string(), text);
         assert_eq!(
             obstacle.at("fra"),
             "manual action is needed at fra, where it is braked; run at fra: isthmus rule release logs"
         );
-        assert!(!Obstacle::from_text("it is still loading its rules").is_lasting);
     }
 }
