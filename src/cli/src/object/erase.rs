@@ -14,6 +14,7 @@ use isthmus_support::words::shell_word;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_core::clock::SKEW_MAX_MILLIS;
+use storage_core::release::OldRelease;
 use verdict::{Verdict, has_found, judge};
 
 /// The size of the keys in one request. Encoded in its URL, they must fit the limit on headers.
@@ -205,7 +206,12 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
     let mut batches = args.batches()?;
     let mut greetings = Vec::new();
     for batch in &batches {
-        greetings.push(batch.greet(None).await?);
+        let greeting = batch.greet(None).await?;
+        // Only a release that would leave metadata and tags on the drives does not tell its time.
+        if greeting.now_millis.is_none() {
+            return Err(Error::refused(format!("cannot erase at this site: {}", OldRelease::UNNAMED)));
+        }
+        greetings.push(greeting);
     }
     let at_peers = greet_peers(&batches, &greetings).await;
     let is_known = |site: &&String| greetings.iter().chain(&at_peers).any(|it| it.peers.contains_key(*site));
