@@ -333,7 +333,7 @@ async fn a_drive_without_maintenance_is_healed_when_it_is_reachable_again() {
     let bucket = objects.buckets.bucket_to_read("box").await.unwrap().id;
     let blob = remotes[1].read_key(bucket, "missed").await.unwrap().records[0].blobs[0].id;
     healer.look_at(&slots[0]).await;
-    assert_matches!(slots[0].state(), SlotState::Nobody { .. }, "it has not confirmed the epoch");
+    assert!(matches!(slots[0].state(), SlotState::Nobody { .. }), "it has not confirmed the epoch");
     healer.heal().await;
     assert!(!healer.is_done());
     assert!(remotes[0].far.shard_bytes(blob).await.is_err_and(|error| error.is_data_loss()));

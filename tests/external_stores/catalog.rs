@@ -151,7 +151,7 @@ async fn null_versions_are_pinned_and_their_tombstones_expire(endpoint: &Endpoin
     f.scan().await;
     let old = f.versions("k").await.remove(0);
     f.write("k", "two").await;
-    assert_matches!(f.store.open(&f.bucket, &old).await, Err(Error::NoSuchVersion));
+    assert!(matches!(f.store.open(&f.bucket, &old).await, Err(Error::NoSuchVersion)));
     assert_eq!(f.text("k", VersionId::NULL).await, "two");
     f.remove("k").await;
     let head = f.scan().await;

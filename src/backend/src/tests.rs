@@ -261,7 +261,7 @@ async fn a_body_that_breaks_leaves_nothing(store: &dyn Store) {
     assert_matches!(&err, Error::Body(why) if why.to_string().contains("cut on its way"));
     let wrong = store.apply_version(BUCKET, version.clone(), Some(body(&[2; 300_000])), None).await;
     assert_matches!(wrong, Err(Error::BadDigest(_)));
-    assert_matches!(store.read_version(BUCKET, "cut", version.id).await, Err(Error::NoSuchVersion));
+    assert!(matches!(store.read_version(BUCKET, "cut", version.id).await, Err(Error::NoSuchVersion)));
     assert_eq!(copy(store, &peer, &version).await.unwrap(), Applied::Applied);
 }
 
@@ -284,7 +284,7 @@ async fn errors_say_what_they_are(store: &dyn Store, expires: bool) {
     assert_matches!(store.stretch("nowhere", "", None, 1).await, Err(Error::NoSuchBucket(_)));
     assert!(store.bucket(BUCKET).await.unwrap().versioned);
     assert_eq!(store.stat(BUCKET, "nothing", id).await.unwrap(), None);
-    assert_matches!(store.read_version(BUCKET, "nothing", id).await, Err(Error::NoSuchVersion));
+    assert!(matches!(store.read_version(BUCKET, "nothing", id).await, Err(Error::NoSuchVersion)));
     assert_eq!(store.trouble(), None);
     if let Some(health) = store.health().await.unwrap() {
         assert_eq!(health.drives.iter().map(|d| d.slot).collect::<Vec<_>>(), [0, 1, 2, 3]);

@@ -167,7 +167,6 @@ pub(crate) fn parse_blobs<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::assert_matches;
 
     fn account(secret: &str) -> Result<Account, Error> {
         Account::new(Some(&Keys { access_key_id: "a".into(), secret_access_key: secret.into(), session_token: None }))
@@ -175,8 +174,8 @@ mod tests {
 
     #[test]
     fn credentials_have_no_default() {
-        assert_matches!(Account::new(None), Err(Error::Unfit { reason: ReasonCode::CredentialsMissing, .. }));
-        assert_matches!(account("not base64"), Err(Error::Unfit { reason: ReasonCode::CredentialsInvalid, .. }));
+        assert!(matches!(Account::new(None), Err(Error::Unfit { reason: ReasonCode::CredentialsMissing, .. })));
+        assert!(matches!(account("not base64"), Err(Error::Unfit { reason: ReasonCode::CredentialsInvalid, .. })));
     }
 
     #[test]

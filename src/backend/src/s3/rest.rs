@@ -364,7 +364,6 @@ impl Response {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::assert_matches;
 
     #[tokio::test]
     async fn a_request_is_unsent_only_if_it_had_no_connection() {
@@ -375,11 +374,11 @@ mod tests {
         let endpoint = Endpoint { url, region: "us-east-1".into(), path_style: true, keys: Some(keys), ca: None };
         let rest = Rest::new(&endpoint).await.unwrap();
         let attempt = || rest.object(Method::DELETE, "logs", "a").attempt();
-        assert_matches!(attempt().await, Err((Error::Unreachable(_), true)));
+        assert!(matches!(attempt().await, Err((Error::Unreachable(_), true))));
 
         let listener = socket.listen(1).unwrap();
         let hang_up = async { listener.accept().await.unwrap().0.readable().await.unwrap() };
-        assert_matches!(tokio::join!(attempt(), hang_up).0, Err((Error::Unreachable(_), false)));
+        assert!(matches!(tokio::join!(attempt(), hang_up).0, Err((Error::Unreachable(_), false))));
     }
 
     #[test]

@@ -66,7 +66,7 @@ async fn a_file_that_is_no_journal_is_unusable_and_left_alone() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("journal.sqlite");
     std::fs::write(&path, vec![7u8; 8192]).unwrap();
-    assert_matches!(SqliteJournal::open(&path).await, Err(Error::Unusable(_)));
+    assert!(matches!(SqliteJournal::open(&path).await, Err(Error::Unusable(_))));
     assert_eq!(std::fs::read(&path).unwrap(), vec![7u8; 8192]);
 }
 

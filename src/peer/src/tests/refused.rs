@@ -182,7 +182,7 @@ async fn a_listener_of_another_ca_or_name_or_identity_is_refused_by_the_caller()
     let folder = tempfile::tempdir().unwrap();
     let stranger = made(folder.path(), "nobody's", &[&certificate::spiffe_id(TRUST, "fra")]).await;
     let unbelieved = rig.try_connect(&rig.target(), &stranger).await;
-    assert_matches!(unbelieved, Err(Error::WrongIdentity { .. }));
+    assert!(matches!(unbelieved, Err(Error::WrongIdentity { .. })));
     let fra = rig.identity("fra").await;
     for target in [
         Target { server_name: "other.example".into(), ..rig.target() },
@@ -191,7 +191,7 @@ async fn a_listener_of_another_ca_or_name_or_identity_is_refused_by_the_caller()
         Target { peer_site: "lon".into(), ..rig.target() },
     ] {
         let refused = rig.try_connect(&target, &fra).await;
-        assert_matches!(refused, Err(Error::WrongIdentity { .. }), "{target:?}");
+        assert!(matches!(refused, Err(Error::WrongIdentity { .. })), "{target:?}");
     }
 }
 

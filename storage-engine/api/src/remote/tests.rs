@@ -1,7 +1,6 @@
 //! Tests of the queue of proxied reads, with a simulated replicator.
 use super::*;
 use futures::TryStreamExt;
-use std::assert_matches;
 use storage_model::version::Version;
 use tokio::time::Instant;
 
@@ -60,7 +59,7 @@ async fn a_read_fails_immediately_if_no_replicator_takes_reads_of_the_bucket() {
     assert!(reads.find("invoices", "there", None).await.unwrap().is_none(), "not a bucket that it takes questions of");
     assert_eq!(began.elapsed(), Duration::ZERO, "and no reader waits for it");
     reads.set_incomplete(true);
-    assert_matches!(reads.find("invoices", "there", None).await, Err(Error::Incomplete), "it may exist");
+    assert!(matches!(reads.find("invoices", "there", None).await, Err(Error::Incomplete)), "it may exist");
 }
 
 #[tokio::test(start_paused = true)]
@@ -69,7 +68,7 @@ async fn remote_bytes_arrive_completely_or_the_reader_gets_an_error() {
     let replicator = replicator(&reads);
     tokio::task::yield_now().await;
     assert!(reads.find("orders", "nowhere", None).await.unwrap().is_none());
-    assert_matches!(reads.find("orders", "lost", None).await, Err(Error::Incomplete));
+    assert!(matches!(reads.find("orders", "lost", None).await, Err(Error::Incomplete)));
     assert_eq!(read(&reads, "there").await.unwrap(), b"234567");
     assert!(read(&reads, "cut").await.unwrap_err().contains("cut on its way"));
     assert!(read(&reads, "short").await.unwrap_err().contains("ended the proxied read"));

@@ -1,6 +1,5 @@
 //! Forming a store: layouts, conversion from one machine, and nodes or drives that do not match.
 use crate::rig::{Cluster, Configuration, NODES, content, send};
-use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +66,7 @@ async fn a_store_from_one_machine_keeps_its_objects_and_cursors() {
         }
         cluster.stop(node).await;
     }
-    assert_matches!(open_slots(&drives, None, true), Err(OpenError::InCluster { .. }));
+    assert!(matches!(open_slots(&drives, None, true), Err(OpenError::InCluster { .. })));
 }
 
 #[tokio::test]

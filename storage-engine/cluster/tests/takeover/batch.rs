@@ -6,7 +6,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use std::assert_matches;
 use storage_drive::memory::Loss;
 use storage_object::{Error, NewObject, Versioning};
 
@@ -40,7 +39,7 @@ fn the_next_primary_finishes_a_batch_and_no_node_shows_a_part_of_it() -> Verdict
         cluster.power_cut(0, Loss::None);
 
         let (reader, next) = (cluster.serve(2, 2, None).await.unwrap(), cluster.take_over(1).await);
-        assert_matches!(reader.objects.reader.open(VERSIONED, "key", None).await, Err(Error::Unavailable(_)));
+        assert!(matches!(reader.objects.reader.open(VERSIONED, "key", None).await, Err(Error::Unavailable(_))));
         assert!(within(DEADLINE, async || next.objects.publisher.maintain().await.is_ok()).await);
         assert_eq!(next.objects.reader.versions(VERSIONED, "key").await.unwrap().len(), CHANGES);
         let latest = next.objects.reader.open(VERSIONED, "key", None).await.unwrap();

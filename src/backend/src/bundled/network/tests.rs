@@ -280,7 +280,7 @@ async fn a_batch_that_is_staged_over_the_network_appears_whole_and_keeps_its_leg
     };
     assert_eq!(store.stage_replica(stage(0, &written), None).await.unwrap(), Applied::NeedsBody);
     store.stage_replica(stage(0, &written), Some(body(b"bytes"))).await.unwrap();
-    assert_matches!(objects.reader.open("replica", "k", None).await, Err(Error::NoSuchKey));
+    assert!(matches!(objects.reader.open("replica", "k", None).await, Err(Error::NoSuchKey)));
     store.stage_replica(stage(1, &held), Some(body(b"bytes"))).await.unwrap();
     let poll = Poll { bucket: "replica".into(), ..Poll::default() };
     within(async { while store.poll_publication(poll.clone()).await.unwrap().unwrap().0.published < 2 {} }).await;

@@ -106,7 +106,6 @@ pub fn verify(expect: BodyClaims, md5: Option<[u8; 16]>, found: &BTreeMap<String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::assert_matches;
 
     fn asking(name: &str, value: Option<&str>) -> BodyClaims {
         BodyClaims { checksums: [(name.into(), value.map(Into::into))].into(), ..BodyClaims::default() }
@@ -141,6 +140,6 @@ mod tests {
         };
         assert!(verify(trailer("AAAAAA=="), Some([0; 16]), &found).is_ok());
         assert!(verify(trailer("AAAAAQ=="), Some([0; 16]), &found).is_err());
-        assert_matches!(Checksums::new(&asking("md4", None)), Err(Error::Invalid(_)));
+        assert!(matches!(Checksums::new(&asking("md4", None)), Err(Error::Invalid(_))));
     }
 }

@@ -179,7 +179,6 @@ mod tests {
     use super::*;
     use crate::set::blob::verify::PageStart;
     use futures::FutureExt;
-    use std::assert_matches;
     use storage_drive::memory::MemoryBay;
 
     const ID: &str = r#""00112233-4455-6677-8899-aabbccddeeff""#;
@@ -226,7 +225,7 @@ mod tests {
         let (_, drive) = MemoryBay::start(&MemoryBay::format(3, 1)).remove(2);
         for order in [r#"{"of_a_later_release":{}}"#, r#"{"rebuild":{"shard":SHARD,"avoid":AVOID,"to":"inline"}}"#] {
             let done = carry_out(expand(order).as_bytes(), &*drive, async { None }.boxed()).await.unwrap();
-            assert_matches!(serde_json::from_slice(&done.outcome).unwrap(), Outcome::Declined(_), "{order}");
+            assert!(matches!(serde_json::from_slice(&done.outcome).unwrap(), Outcome::Declined(_)), "{order}");
             assert!(done.inline_shard.is_none());
         }
     }

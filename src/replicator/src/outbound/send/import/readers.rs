@@ -90,7 +90,6 @@ impl Drop for Deletion<'_> {
 mod tests {
     use super::*;
     use futures::FutureExt;
-    use std::assert_matches;
 
     fn reading(rules: &[(&str, &str)]) -> Selections {
         rules.iter().map(|(uid, bucket)| ((*uid).to_owned(), ((*bucket).to_owned(), String::new()))).collect()
@@ -104,9 +103,9 @@ mod tests {
     fn a_catalog_is_deleted_only_if_no_rule_reads_its_bucket() {
         let readers = Readers::default();
         readers.replace(reading(&[("kept", "logs"), ("changed", "photos")]));
-        assert_matches!(readers.leftover("kept", "logs"), Leftover::Nothing);
-        assert_matches!(readers.leftover("removed", "logs"), Leftover::Consumer);
-        assert_matches!(readers.leftover("changed", "videos"), Leftover::Catalog(_));
+        assert!(matches!(readers.leftover("kept", "logs"), Leftover::Nothing));
+        assert!(matches!(readers.leftover("removed", "logs"), Leftover::Consumer));
+        assert!(matches!(readers.leftover("changed", "videos"), Leftover::Catalog(_)));
     }
 
     #[tokio::test]
