@@ -53,7 +53,7 @@ impl Site {
     fn new() -> Site {
         let site = Site(TempDir::new().expect("make a directory"));
         let hosts = ["--site", "fra=127.0.0.1,localhost", "--site", "ams=127.0.0.1"];
-        let certs = [&["certs", "certs", "--trust-domain", "example.org"], &hosts[..]].concat();
+        let certs = [&["tools", "certs", "certs", "--trust-domain", "example.org"], &hosts[..]].concat();
         let made = crate::harness::command().current_dir(site.dir()).args(certs).output();
         assert_eq!(read(made.expect("run isthmus")).0, 0);
         for key in ["tls.crt", "tls.key", "ca.crt"] {

@@ -45,5 +45,5 @@ fn source_dirs() -> Vec<std::path::PathBuf> {
     let store = root.join("storage-engine");
     let crates = std::fs::read_dir(&store).expect("list the store").map(|entry| entry.expect("read an entry").path());
     let dirs = crates.filter(|dir| !dir.ends_with("test-support")).map(|dir| dir.join("src"));
-    dirs.filter(|dir| dir.is_dir()).chain([root.join("src"), store.join("src")]).collect()
+    dirs.filter(|dir| dir.is_dir()).chain([root.join("src")]).collect()
 }

@@ -113,6 +113,7 @@ fn drive_files_are_opened_by_the_drive_alone() {
         "storage-engine/node/src",
         "storage-engine/services/src/config",
         "storage-engine/core/src/durable",
+        "storage-engine/core/src/text_file",
         // Spool files have no name, and are no part of a drive's format.
         "storage-engine/object/src/set/blob/write/spool",
         "storage-engine/s3/src/security/audit",

@@ -33,11 +33,6 @@ const CYCLES: &[(&str, &str)] = &[
     ("src/journal/src", "catalog sqlite stored"),
     ("src/peer/src", "server visit"),
     (
-        "src/rule/src",
-        "accept active bucket_class changes claims failover_group judge kinds migration refs site_replication \
-         snapshot validate watch_directory",
-    ),
-    (
         "storage-engine/drive/src",
         "commit compaction deadline descriptors disk floor folder index interface local log open queue \
          reclaim shard slot space superblock",

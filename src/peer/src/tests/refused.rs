@@ -490,7 +490,8 @@ async fn a_peer_that_falls_silent_counts_as_down_after_four_seconds() {
     let mute = tokio::spawn(async move {
         let mut line = tls.accept(listener.accept().await.unwrap().0).await.unwrap();
         let windows = Some(Windows { connection_bytes: 16 << 20, stream_bytes: 1 << 20, streams: 16 });
-        send(&mut line, Message::Hello(Hello { site: "ams".into(), windows, ..hello() })).await;
+        let features = vec![crate::frame::release_feature()];
+        send(&mut line, Message::Hello(Hello { site: "ams".into(), windows, features, ..hello() })).await;
         std::future::pending::<()>().await;
     });
     let line = rig.try_connect(&target, &rig.identity("fra").await).await.unwrap();
