@@ -59,7 +59,7 @@ async fn read_after_loss(world: &World) -> Error {
     let store = objects_with("fra", &[UNNAMED]).await;
     let rules = world.folder.read("fra");
     let replicator = replicator(&world.folder, "fra", &store, Arc::default(), rules.subscribe()).await;
-    let (published, written) = watch::channel(rules.borrow().clone().into());
+    let (published, written) = watch::channel(rules.borrow().clone());
     let _never_run = SiteSync::new("fra".into(), written, published, replicator.members.clone());
     replicator.store_ended_at(store.feed.end());
     replicator.declare_loss(DeclaredLoss::Drives);

@@ -33,12 +33,11 @@ pub(super) struct RateLimitFile {
 }
 
 pub(super) fn resolve(file: &LimitsFile, problems: &mut Problems<'_>) -> RateLimits {
-    let mut limits = RateLimits::default();
-    limits.users = by_name("users", &file.users, problems);
-    limits.buckets = by_name("buckets", &file.buckets, problems);
+    let users = by_name("users", &file.users, problems);
+    let buckets = by_name("buckets", &file.buckets, problems);
     let refuse = |why: String| problems.add("store.limits.rebuild_bytes_per_second", why);
-    limits.rebuild_bytes_per_second = bandwidth(file.rebuild_bytes_per_second.as_ref(), refuse);
-    limits
+    let rebuild_bytes_per_second = bandwidth(file.rebuild_bytes_per_second.as_ref(), refuse);
+    RateLimits { users, buckets, rebuild_bytes_per_second }
 }
 
 fn bandwidth(stated: Option<&Bytes>, refuse: impl FnOnce(String)) -> Option<NonZeroU64> {
@@ -55,12 +54,13 @@ fn by_name(list: &str, entries: &[RateLimitFile], problems: &mut Problems<'_>) -
     for (index, RateLimitFile { name, requests_per_second, bytes_per_second }) in entries.iter().enumerate() {
         let mut refuse =
             |key: &str, message: String| problems.add(&format!("store.limits.{list}[{index}].{key}"), message);
-        let mut limit = RateLimit::default();
-        limit.requests_per_second = requests_per_second.and_then(NonZeroU64::new);
         if *requests_per_second == Some(0) {
             refuse("requests_per_second", "must be at least 1".into());
         }
-        limit.bytes_per_second = bandwidth(bytes_per_second.as_ref(), |why| refuse("bytes_per_second", why));
+        let limit = RateLimit {
+            requests_per_second: requests_per_second.and_then(NonZeroU64::new),
+            bytes_per_second: bandwidth(bytes_per_second.as_ref(), |why| refuse("bytes_per_second", why)),
+        };
         if name != "*" && name.contains('*') {
             refuse("name", format!("`{name}` is a pattern; use a whole name, or `*` for all others"));
         } else if list == "buckets"

@@ -128,7 +128,6 @@ impl Receipts {
                 state: entry.state,
                 only: entry.only.clone(),
                 limited_by: entry.behind.map(|(_, cause)| format!("it {}", cause.phrase())),
-                ..Default::default()
             });
             let sends = match heard.answer {
                 Answer::Sends(..) => true,
@@ -144,7 +143,6 @@ impl Receipts {
                 is_everything: table.is_everything(),
                 buckets: buckets.collect(),
                 limited_by: resync.or(heard.note),
-                ..Default::default()
             })
         };
         self.sender.status.links.applied().peers.values().filter_map(report).collect()
@@ -188,7 +186,7 @@ impl Receipts {
             _ => [Some(Obstacle::Unavailable); 2],
         };
         let [reads_refused, writes_refused] = obstacles.map(|it| it.map(|it| it.message().to_owned()));
-        ReceivedReport { peers: self.all(), reads_refused, writes_refused, ..Default::default() }
+        ReceivedReport { peers: self.all(), reads_refused, writes_refused }
     }
 
     /// Whether the health URLs fail because the site is behind, or `None` if that is unknown.

@@ -146,10 +146,17 @@ pub(crate) fn allowed(member: &Member) -> Allowed {
     let Member { sends, receives, settings, accounts, version_deletes, .. } = *member;
     let recovery_days = member.recovery_days();
     let version_deletes = version_deletes || recovery_days.is_some();
-    let mut allowed = Allowed { sends, receives, settings, accounts, ..Allowed::default() };
-    (allowed.recovery_days, allowed.version_deletes) = (recovery_days, version_deletes);
-    (allowed.classes, allowed.is_external) = (!member.classes.is_empty(), member.is_external);
-    allowed
+    let classes = !member.classes.is_empty();
+    Allowed {
+        sends,
+        receives,
+        settings,
+        accounts,
+        recovery_days,
+        version_deletes,
+        classes,
+        is_external: member.is_external,
+    }
 }
 
 impl Members {
@@ -186,7 +193,7 @@ impl Members {
         let (now, error) = (self.clock.now_millis(), self.store_error.lock().clone());
         let all = self.all.lock();
         let members = all.values().map(|(member, known)| describe::member(member, known, error.as_deref(), now));
-        SiteReplicationReport { members: members.collect(), ..Default::default() }
+        SiteReplicationReport { members: members.collect() }
     }
 
     /// Reports on a member after an exchange that begins after this call. The derived rules then match the report.
@@ -224,7 +231,7 @@ impl Members {
             compared.unwrap_or_else(|_| Some(describe::unconfirmed(last)))
         };
         let members = futures::future::join_all(self.report().members.into_iter().map(compare)).await;
-        SiteReplicationReport { members: members.into_iter().flatten().collect(), ..Default::default() }
+        SiteReplicationReport { members: members.into_iter().flatten().collect() }
     }
 
     /// Returns the members that may have buckets or accounts of which the local store has not learned since it started.

@@ -127,7 +127,7 @@ impl ObjectOperations for ExternalStore {
         let waited_millis = began.elapsed().as_millis() as u64;
         let (found, last) = self.changed.read(after.unwrap_or(0));
         let (token, is_complete) = (format!("{}{last}", self.run_id), found.is_complete && after.is_some());
-        Ok((!self.db.is_shared()).then(|| Activity { token, is_complete, waited_millis, ..found }))
+        Ok((!self.db.is_shared()).then_some(Activity { token, is_complete, waited_millis, ..found }))
     }
     async fn versions_since(&self, bucket: &str, key: &str, _since: Option<Hlc>) -> Result<Vec<Version>, Error> {
         self.versions_of(bucket, key).await

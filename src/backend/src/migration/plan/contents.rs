@@ -179,12 +179,8 @@ mod tests {
 
     #[test]
     fn versions_that_cannot_be_read_are_reported_and_never_sampled() {
-        let entry = |class: &str, has_customer_key| {
-            let mut entry = Entry::default();
-            entry.storage_class = class.into();
-            entry.has_customer_key = has_customer_key;
-            entry
-        };
+        let entry =
+            |class: &str, has_customer_key| Entry { storage_class: class.into(), has_customer_key, ..Entry::default() };
         for (entry, is_minio, code, is_readable) in [
             (entry("STANDARD", true), true, "CustomerKeys", false),
             (entry("GLACIER", false), false, "Archived", false),

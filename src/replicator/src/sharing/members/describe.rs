@@ -50,7 +50,7 @@ pub(super) fn member(member: &Member, known: &Known, store_error: Option<&str>, 
             BucketState::Conflict => &mut report.conflicts,
             BucketState::Declined | BucketState::Skipped => &mut report.skipped,
         };
-        list.push(BucketNote { bucket: bucket.clone(), message: status.detail.clone(), ..Default::default() });
+        list.push(BucketNote { bucket: bucket.clone(), message: status.detail.clone() });
     }
     report.settings_lag_seconds = oldest.map(seconds_since).or((state == MemberState::Ready).then_some(0.0));
     if report.agreed().accounts {

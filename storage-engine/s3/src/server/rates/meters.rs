@@ -110,11 +110,8 @@ mod tests {
 
     fn meters(users: &[(&str, u64, u64)], buckets: &[(&str, u64, u64)]) -> Meters {
         let limit = |&(name, requests, bytes): &(&str, u64, u64)| {
-            let limit = RateLimit {
-                requests_per_second: NonZeroU64::new(requests),
-                bytes_per_second: NonZeroU64::new(bytes),
-                ..Default::default()
-            };
+            let limit =
+                RateLimit { requests_per_second: NonZeroU64::new(requests), bytes_per_second: NonZeroU64::new(bytes) };
             (name.to_owned(), limit)
         };
         let limits = RateLimits {
