@@ -19,8 +19,7 @@ async fn wide_cluster() -> Cluster {
 }
 
 fn limit_bucket(cluster: &mut Cluster, bytes_per_second: usize) {
-    let mut limit = RateLimit::default();
-    limit.bytes_per_second = NonZeroU64::new(bytes_per_second as u64);
+    let limit = RateLimit { bytes_per_second: NonZeroU64::new(bytes_per_second as u64), ..RateLimit::default() };
     for node in &mut cluster.configurations {
         node.rate_limits.buckets.insert("box".into(), limit);
     }
