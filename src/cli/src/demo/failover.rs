@@ -35,7 +35,7 @@ pub(super) async fn switch(sites: &[Site], steps: &Steps) -> anyhow::Result<Clie
         site.run("failover", &Vec::from_iter(["allow"].into_iter().chain(peers))).await?;
     }
     let switched = CancellationToken::new();
-    let switching = async { from.run("failover", &["switch", "--peer", &to.name]).await.map(|()| switched.cancel()) };
+    let switching = async { from.run("failover", &["switch", &to.name]).await.map(|()| switched.cancel()) };
     let (mut figures, ()) = tokio::try_join!(write(sites, &switched), switching)?;
     for number in 0..figures.writes {
         // A listing shows only what the site has itself.
