@@ -107,7 +107,8 @@ async fn setting_a_window_says_what_it_changes_in_each_bucket() {
     let stays = "state: 2 old versions (6B) will stay. To delete them instead, run: isthmus bucket expire state --noncurrent 30d --site";
     let quota = "scratch: Whatever is overwritten or deleted counts towards its quota of 1.0MiB for 30d";
     for options in ["--dry-run", ""] {
-        let said = fra.run(format!("replicate --all --recovery-window 30d {options}").trim(), 0).await;
+        let line = format!("replicate --all --recovery-window 30d --site {} {options}", fra.socket().display());
+        let said = fra.run(line.trim(), 0).await;
         assert_says(&said, &[stays, quota, "scratch: Versioning is turned on.", "run: isthmus bucket list"]);
     }
     until_kept(fra, "state", (Some(30), 0)).await;
