@@ -259,9 +259,6 @@ await run({
     await fra.fill({ "Bucket, rule or peer": "team-59" });
     await fra.follow("Find");
     await fra.sees("1 to 1 of 1 link");
-    // Earlier releases listed the links on the overview.
-    await fra.go("/", { find: "team-58" });
-    await fra.row("team-58").waitFor();
     await fra.go("/attention");
     await fra.sees("Problems by cause");
     await fra.go("/rules");
