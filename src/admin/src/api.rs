@@ -29,8 +29,8 @@ pub mod warnings;
 
 /// All operations, for their clients.
 pub mod operations {
+    pub use crate::operations::*;
     pub use crate::setup::requests::setup::*;
-    pub use isthmus_routes::*;
 }
 
 pub use error::{ApiError, ErrorCode};

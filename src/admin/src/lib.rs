@@ -1,4 +1,4 @@
-//! The admin API, the console, and the commands that set up sites.
+//! The admin API, the console, the status page, and the commands that set up sites.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 #[macro_use]
@@ -6,5 +6,8 @@ extern crate isthmus_support;
 
 pub mod api;
 pub mod console;
+pub mod handlers;
+pub mod operations;
 pub mod setup;
 pub mod site_files;
+pub mod status_page;

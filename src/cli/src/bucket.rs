@@ -24,7 +24,7 @@ use crate::storage::plan;
 use anyhow::{Context, anyhow};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::StatusCode;
-use isthmus_routes::BucketQuota;
+use isthmus_admin::operations::BucketQuota;
 use isthmus_support::exit;
 use serde::Deserialize;
 

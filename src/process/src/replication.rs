@@ -8,6 +8,7 @@ use super::own_site::{identity, own_site};
 use super::watching::Watching;
 use anyhow::{Context, anyhow};
 use isthmus_admin::api as admin_api;
+use isthmus_admin::handlers;
 use isthmus_admin::setup::joining::Invitations;
 use isthmus_admin::setup::key_rotation::Rotation;
 use isthmus_admin::setup::replication::Consents;
@@ -15,14 +16,16 @@ use isthmus_admin::setup::rules::bucket_replication;
 use isthmus_admin::setup::site_replication::Introductions;
 use isthmus_admin::setup::users::UserState;
 use isthmus_admin::setup::{Folder, LocalSite, requests};
+use isthmus_admin::status_page::{self, Door};
 use isthmus_backend::commands::CommandQueue;
 use isthmus_backend::external::{ExternalStore, Purpose};
 use isthmus_backend::{Administration, Cursor, Provisioning, Store};
 use isthmus_config as config;
 use isthmus_journal::{self as journal, Journal};
 use isthmus_peer::server::{Counters, KnownPeer, Server};
-use isthmus_replicator::admin::history::History;
-use isthmus_replicator::admin::page::Door;
+use isthmus_replicator::Replicator;
+use isthmus_replicator::commands::history::History;
+use isthmus_replicator::commands::sites;
 use isthmus_replicator::inbound::read::neighbour::Neighbours;
 use isthmus_replicator::inbound::read::remote_store;
 use isthmus_replicator::monitoring::external_site::{self, ExternalSite};
@@ -37,7 +40,6 @@ use isthmus_replicator::sharing::site_sync::SiteSync;
 use isthmus_replicator::sharing::team_keys::TeamKeys;
 use isthmus_replicator::state::store_users::UserStates;
 use isthmus_replicator::state::{accepted_documents, store_users};
-use isthmus_replicator::{Replicator, admin};
 use isthmus_report::OtherCertificates;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::watch_directory::{self, LoadedFolder};
@@ -361,8 +363,8 @@ impl Bound {
             channel: replicator.channel.clone(),
             store: provisioning.clone(),
         };
-        let uploads = uploads.start();
-        tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(admin::sites::serve(replicator.clone()))));
+        let uploads = handlers::uploads::routes(uploads.start());
+        tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(sites::serve(replicator.clone()))));
         replicator.drill_runner.open(settings.admin_socket.with_file_name("drills"));
         // Notifies the directory watcher that a resource was written.
         let written = node.files.as_ref().map(|files| files.written.clone()).unwrap_or_default();
@@ -497,11 +499,12 @@ async fn serve_admin(
     stop: CancellationToken,
 ) {
     let history = Arc::new(History::default());
-    let page = |door| admin::page::routes(replicator.clone(), history.clone(), door);
-    let probes = super::admin_listener::serve_port(public, admin::public(replicator.clone()).merge(page(door)), &stop);
-    let accounts = accounts.map_or_else(admin::accounts::unsupported, admin::accounts::routes);
-    let verbs = admin::local(replicator.clone()).merge(accounts).merge(page(Door::Local));
-    let verbs = verbs.merge(admin::workers::routes(workers.clone(), store.clone()));
+    let page = |door| status_page::routes(replicator.clone(), history.clone(), door);
+    let probes =
+        super::admin_listener::serve_port(public, handlers::public(replicator.clone()).merge(page(door)), &stop);
+    let accounts = accounts.map_or_else(handlers::accounts::unsupported, handlers::accounts::routes);
+    let verbs = handlers::local(replicator.clone()).merge(accounts).merge(page(Door::Local));
+    let verbs = verbs.merge(handlers::workers::routes(workers.clone(), store.clone()));
     let verbs = node.saving_files(verbs.merge(setup_routes));
     let relayed =
         commands.map(|queue| admin_api::execute::run(queue, verbs.clone().merge(for_store), SystemClock.now_millis()));

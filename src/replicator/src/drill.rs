@@ -17,6 +17,7 @@ mod preflight;
 mod report_directory;
 mod site;
 
+use crate::error::AdminError;
 use crate::outbound::drill_registry::StepHandler;
 use crate::state::health::LastSeen;
 use crate::state::names::check_peer;
@@ -27,7 +28,6 @@ use isthmus_drill::endpoint::{ClientView, Extent};
 use isthmus_drill::report::Report;
 use isthmus_peer::frame::drill::Act;
 use isthmus_report::LastDrill;
-use isthmus_routes::error::AdminError;
 use parking_lot::Mutex;
 use participant::Participant;
 use peer::PEER_TIMEOUT;

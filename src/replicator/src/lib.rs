@@ -14,8 +14,9 @@
 //! 4. the participations in `Drills`.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
-pub mod admin;
+pub mod commands;
 pub mod drill;
+pub mod error;
 pub mod inbound;
 pub mod monitoring;
 pub mod operations;
@@ -23,8 +24,8 @@ pub mod outbound;
 pub mod sharing;
 pub mod state;
 
-use admin::commands::Commands;
-use admin::explain::Explainer;
+use commands::explain::Explainer;
+use commands::links::Commands;
 use drill::{DrillRunner, DrillSite};
 use inbound::completeness::CompletenessCheck;
 use inbound::lost_data::LostDataFetcher;
@@ -315,7 +316,7 @@ impl Replicator {
     }
 
     /// This site's local store.
-    pub(crate) fn local_store(&self) -> &Arc<dyn Store> {
+    pub fn local_store(&self) -> &Arc<dyn Store> {
         &self.shared.store
     }
 

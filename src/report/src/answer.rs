@@ -1,4 +1,4 @@
-//! The JSON responses of the admin API. `replicator/admin.rs` produces them and `cli` reads them.
+//! The JSON responses of the admin API. The replicator produces them and the CLI reads them.
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,5 @@
 //! Logs, traces and metrics. `main.rs` starts logging and tracing with [`init`], the roles (`role.rs`) register the
-//! metrics, and `replicator/admin.rs` serves them. Telemetry never affects the behaviour of the process.
+//! metrics, and `isthmus_admin::handlers` serves them. Telemetry never affects the behaviour of the process.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod api_server;

@@ -22,27 +22,14 @@ fn files_form_no_cycle_except_a_parent_with_its_descendants() {
 }
 
 #[test]
-fn only_the_admin_handlers_know_the_replicator() {
-    let handlers = [
-        "admin/contents",
-        "admin/deletes",
-        "admin/drills",
-        "admin/failover",
-        "admin/history",
-        "admin/locks",
-        "admin/page",
-        "admin/pools",
-        "admin/recoverable",
-        "admin/requests",
-        "admin/restores",
-        "admin/sites",
-    ];
-    let is_handler = |file: &String| file == "admin" || handlers.iter().any(|handler| file.starts_with(handler));
+fn only_the_commands_know_the_replicator() {
+    let commands = ["contents", "deletes", "history", "recoverable", "restores", "roles", "sites", "status", "verify"];
+    let is_command = |file: &String| commands.iter().any(|command| file.starts_with(&format!("commands/{command}")));
     let names_it =
         |code: &String| paths(code).iter().any(|path| path.len() > 1 && path.iter().any(|name| name == "Replicator"));
     let mut sources = sources(DIRECTORY);
     sources.retain(|file, _| file[0] != "lib");
     let knowing = sources.iter().filter(|(_, code)| names_it(code)).map(|(file, _)| file.join("/"));
-    assert_eq!(knowing.filter(|file| !is_handler(file)).collect::<Vec<_>>(), Vec::<String>::new());
+    assert_eq!(knowing.filter(|file| !is_command(file)).collect::<Vec<_>>(), Vec::<String>::new());
     assert!(sources.values().all(|code| !code.contains("impl Replicator")), "its methods belong in lib.rs");
 }

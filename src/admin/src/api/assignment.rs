@@ -1,8 +1,8 @@
 //! Gives a bucket to a team, or takes it away. The routes authorize the caller.
 use super::{ApiError, ErrorCode, relayed};
+use crate::operations::{BucketTeam, GET_TEAMS};
 use bytes::Bytes;
 use isthmus_report::teams::TeamsReport;
-use isthmus_routes::{BucketTeam, GET_TEAMS};
 use storage_core::team_buckets::Request;
 use storage_s3::admin::AdminCall;
 

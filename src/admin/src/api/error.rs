@@ -1,7 +1,7 @@
 //! The errors of the admin API: a code for programs, which decides the HTTP status, and a message for people.
 use bytes::Bytes;
 use hyper::StatusCode;
-use isthmus_routes::error::AdminError;
+use isthmus_replicator::error::AdminError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage_object as object;

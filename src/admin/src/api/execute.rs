@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, StatusCode};
 use isthmus_backend::commands::CommandQueue;
-use isthmus_routes::error::AdminError;
+use isthmus_replicator::error::AdminError;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_s3::admin::relay::{Command, REPLY_BYTES_MAX, Reply};

@@ -5,7 +5,7 @@
 use super::accounts::{CREATE_KEY, CREATE_USER, LIST_KEYS, REMOVE_KEY, UPDATE_KEY};
 use super::escalation::{self, Denied};
 use super::self_service;
-use isthmus_routes::UserKeys;
+use crate::operations::UserKeys;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use storage_object::Error;

@@ -1,5 +1,5 @@
 //! Reads and changes bucket quotas at run time. The routes authorize the caller.
-use isthmus_routes::BucketQuota;
+use crate::operations::BucketQuota;
 use storage_object::{Error, Quota};
 use storage_s3::admin::AdminCall;
 

@@ -1,9 +1,9 @@
 //! The description of one operation of the admin API. `routes` has the table.
 use super::ApiError;
 use super::redact::{self, HideKeys};
+use crate::operations::Operation;
 use bytes::Bytes;
 use hyper::Method;
-use isthmus_routes::Operation;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

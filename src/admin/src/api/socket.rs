@@ -13,7 +13,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use isthmus_backend::Store;
 use isthmus_backend::audit::PendingEntry;
-use isthmus_routes::error::AdminError;
+use isthmus_replicator::error::AdminError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::clock::{Clock, SystemClock};

@@ -1,7 +1,7 @@
 //! `GET /trace`: streams the S3 requests that pass a filter, as lines of JSON.
 use super::ApiError;
 use super::input::Query;
-use isthmus_routes::TraceEvent;
+use crate::operations::TraceEvent;
 use std::time::Duration;
 use storage_s3::admin::watch::{WatchFormat, WatchedRequest};
 use storage_s3::admin::{AdminCall, watch_requests};

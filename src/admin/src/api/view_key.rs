@@ -4,8 +4,8 @@
 //! is created for the bucket's history. Anybody else gets a key of their own.
 use super::accounts::{ATTACH, CREATE_KEY, CREATE_POLICY, CREATE_USER};
 use super::keys::{self, KeyError};
+use crate::operations::ViewKey;
 use isthmus_report::history::{exact_time, read_past_time};
-use isthmus_routes::ViewKey;
 use std::collections::BTreeSet;
 use storage_core::access::view::{READ_HISTORY, View, reader_name, reader_policy};
 use storage_core::access::{self, ADMIN_BUCKET, User};

@@ -1,6 +1,6 @@
 //! The error of joining, leaving and replication setup, by cause.
 use isthmus_backend as store;
-use isthmus_routes::error::AdminError;
+use isthmus_replicator::error::AdminError;
 
 /// Why a command or a peer's request failed. The message is shown to the user, or sent to the peer as a refusal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

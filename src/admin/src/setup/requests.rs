@@ -7,13 +7,12 @@ use super::replication::terms::{ReplicationTerms, copyable};
 use super::rules::settings::{PeerSettings, RuleSettings};
 use super::site_replication::{Introductions, SiteOutcome, SiteRequest};
 use super::{LocalSite, access};
+use crate::operations::{self as api, RouteGroup, Serve};
 use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::handler::Handler as _;
 use axum::response::Response;
 use axum::{Json, Router};
 use isthmus_report::resources::RuleRequest;
-use isthmus_routes::error::RouteGroup;
-use isthmus_routes::{self as api, Serve};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
@@ -22,6 +21,7 @@ use std::sync::Arc;
 /// The rows of the route table whose responses are types of this module.
 pub(crate) mod setup {
     use super::{Invited, Joined, LeaveReport, Replicated};
+    use crate::operations::{Operation, declare};
     use crate::setup::access::PeerAccess;
     use crate::setup::failover::readiness::Readiness;
     use crate::setup::key_rotation::KeyRotated;
@@ -30,9 +30,8 @@ pub(crate) mod setup {
     use crate::setup::replication::verdict::ReadBack;
     use crate::setup::site_replication::{Detour, SiteOutcome, SiteStopped};
     use crate::setup::users::leak::KeyAtPeer;
-    use isthmus_routes::{Operation, operations};
 
-    operations! {
+    declare! {
         GET_PEER_ACCESS: GET "/peer-access" => Vec<PeerAccess>;
         GET_REPLICATION_SETUP: GET "/replicate" => ReadBack;
         INVITE_SITE: POST "/invite" => Invited;

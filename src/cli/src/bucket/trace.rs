@@ -8,7 +8,7 @@ use crate::shared::socket::{Error, with_query};
 use anyhow::{Context, anyhow};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use isthmus_routes::TraceEvent;
+use isthmus_admin::operations::TraceEvent;
 use std::time::Duration;
 use storage_s3::admin::watch::{KEEP_ALIVE, WatchedRequest};
 use tokio::time::{sleep, timeout};

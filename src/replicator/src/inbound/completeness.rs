@@ -30,7 +30,7 @@ enum Error {
     #[error(transparent)]
     Journal(#[from] journal::Error),
     #[error(transparent)]
-    Roles(#[from] isthmus_routes::error::AdminError),
+    Roles(#[from] crate::error::AdminError),
     #[error("too few drives are online, or the journal cannot be written")]
     Undecided,
 }

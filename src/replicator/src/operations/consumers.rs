@@ -3,6 +3,7 @@
 //! running.
 //!
 //! A consumer is never dropped merely because the resources, the journal or the store could not be read.
+use crate::error::AdminError;
 use crate::outbound::resources::SiteResources;
 use crate::outbound::run::link_of_consumer;
 use crate::outbound::run::removal::{self, claim_and_forget};
@@ -11,7 +12,6 @@ use isthmus_backend::{self as store, ConsumerUsage, LifecycleAnswer, LifecycleQu
 use isthmus_drill::is_canary;
 use isthmus_journal::LinkId;
 use isthmus_report::ConsumerReport;
-use isthmus_routes::error::AdminError;
 use isthmus_rule::watch_directory::LoadedFolder;
 use isthmus_rule::{Resources, Rule};
 use isthmus_support::words::bytes;

@@ -24,12 +24,12 @@ pub(crate) use reconciling::Collect;
 pub(crate) use votes::Votes;
 
 use super::coordination::Coordination;
+use crate::error::AdminError;
 use crate::monitoring::received::Receipts;
 use futures::future::join_all;
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_report::failover::{GroupReport, SwitchRequest};
-use isthmus_routes::error::AdminError;
 use late::Late;
 use peers::{Ask, Message, Peers, Reply, TOPIC};
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,21 +2,17 @@
 //! (`storage_s3::remote_upload`).
 //!
 //! The calling site authorizes its client, so both sites must share their accounts, and replicate the key in both directions.
+use crate::error::AdminError;
 use crate::sharing::members::Members;
-use axum::extract::{DefaultBodyLimit, State};
-use axum::response::Response;
-use axum::routing::post;
-use axum::{Json, Router};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use isthmus_backend::Provisioning;
-use isthmus_peer::channel::{BODY_BYTES_MAX, CallError, Caller, SiteChannel};
-use isthmus_routes::error::{AdminError, RouteGroup};
+use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_rule::Resources;
 use isthmus_rule::site_replication::{self, Member};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_s3::remote_upload::{PATH, Reply, Request};
+use storage_s3::remote_upload::{Reply, Request};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -40,12 +36,12 @@ pub struct RemoteUploads {
 }
 
 impl RemoteUploads {
-    /// Starts answering other sites, and returns the route for the local store's requests.
-    pub fn start(self) -> Router {
+    /// Starts answering other sites.
+    pub fn start(self) -> Arc<Self> {
         let uploads = Arc::new(self);
         let serving = uploads.clone();
         uploads.channel.serve(TOPIC, move |caller: Caller, request: Request| serving.clone().serve(caller, request));
-        Router::new().route(PATH, post(forward)).layer(DefaultBodyLimit::max(BODY_BYTES_MAX)).with_state(uploads)
+        uploads
     }
 
     /// Returns the members with which this site shares the uploads of a request's key.
@@ -80,7 +76,7 @@ impl RemoteUploads {
     }
 
     /// Sends a request to its site, or to all members at once if it is a search.
-    async fn forward(&self, request: &Request) -> Result<Option<(String, Reply)>, AdminError> {
+    pub async fn forward(&self, request: &Request) -> Result<Option<(String, Reply)>, AdminError> {
         let mut calls = FuturesUnordered::new();
         for member in self.members(request).map_err(|error| AdminError::Unavailable(error.to_string()))? {
             if request.site.as_ref().is_none_or(|site| *site == member.site_id) {
@@ -125,8 +121,4 @@ impl RemoteUploads {
             Err(error) => Err(AdminError::Unavailable(format!("site {site} does not answer: {error}"))),
         }
     }
-}
-
-async fn forward(State(uploads): State<Arc<RemoteUploads>>, Json(request): Json<Request>) -> Response {
-    RouteGroup::Commands.respond(uploads.forward(&request).await)
 }

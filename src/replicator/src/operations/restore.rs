@@ -14,11 +14,11 @@ mod verdict;
 mod write;
 
 use super::jobs::Jobs;
+use crate::error::AdminError;
 use crate::outbound::send::claim::{Claimed, Claims};
 use isthmus_journal::{self as journal, LinkId};
 use isthmus_report::history::{exact_time, read_past_time};
 use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
-use isthmus_routes::error::AdminError;
 pub(crate) use key_history::versions_read_alike;
 pub(crate) use site::Site;
 use std::collections::BTreeMap;

@@ -3,11 +3,11 @@
 //! The journal keeps the answers, because a bundle must not lose a peer that is down. Other peers are never asked: a CA in the
 //! bundle can impersonate this site to its clients.
 use super::members::Members;
+use crate::error::AdminError;
 use futures::future::join_all;
 use isthmus_journal::{self as journal, Journal};
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_report::endpoints::{ClientEndpoint, EndpointsReport, bundle};
-use isthmus_routes::error::AdminError;
 use isthmus_rule::site_replication::members_and_class_peers;
 use isthmus_rule::{Resources, SiteDoc};
 use std::collections::{BTreeMap, BTreeSet};

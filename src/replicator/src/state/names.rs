@@ -1,5 +1,5 @@
 //! The checks of the names in a command, which several services share.
-use isthmus_routes::error::AdminError;
+use crate::error::AdminError;
 use isthmus_rule::Resources;
 
 /// Checks that a command names a configured Peer.

@@ -1,4 +1,5 @@
 //! Writes and removes the FailoverGroup resource, with which a site consents to switches.
+use crate::operations::RouteGroup;
 use crate::setup::LocalSite;
 use crate::setup::error::Error;
 use crate::setup::resources::stored::{StoredResource, manifest};
@@ -7,7 +8,6 @@ use axum::response::Response;
 use isthmus_backend::external::PolicyFence;
 use isthmus_report::Kind;
 use isthmus_report::failover::DEFAULT_GROUP;
-use isthmus_routes::error::RouteGroup;
 use isthmus_rule::doc::Doc;
 use isthmus_rule::judge::judge_manifest;
 use isthmus_rule::resource::failover_group::{Fence, peer_names};

@@ -3,6 +3,7 @@
 //! These calls replace a bucket's whole configuration, and cannot express most options of a rule. They therefore manage only
 //! the rules that they wrote, named `BUCKET-to-PEER-s3`, and refuse a bucket that is replicated in any other way.
 use super::manager_at_peer;
+use crate::operations::RouteGroup;
 use crate::setup::LocalSite;
 use crate::setup::error::Error;
 use crate::setup::message::{Answer, Proposal, Question};
@@ -14,7 +15,6 @@ use axum::extract::State;
 use axum::response::Response;
 use axum::routing::post;
 use axum::{Json, Router};
-use isthmus_routes::error::RouteGroup;
 use isthmus_rule::{Filter, RULES_MAX, Rule, site_replication};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

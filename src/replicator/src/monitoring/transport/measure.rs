@@ -1,10 +1,10 @@
 //! Measures the network path to a peer by filling it with test data.
 use super::describe;
+use crate::error::AdminError;
 use crate::outbound::connections::Connections;
 use crate::outbound::links::Links;
 use isthmus_peer::client::meter::{Bottleneck, TransportStats};
 use isthmus_report::transport::{MEASURE_SECONDS_MAX, TransportLimit, TransportReport};
-use isthmus_routes::error::AdminError;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};

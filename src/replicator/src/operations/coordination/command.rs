@@ -1,8 +1,8 @@
 //! Moves the role of the deciding site between this site and a peer on an operator's command.
 use super::{Coordination, OptionLink};
+use crate::error::AdminError;
 use isthmus_backend::Error;
 use isthmus_report::guarantee::{MovedRole, RoleMove};
-use isthmus_routes::error::AdminError;
 use storage_object::coordination::{Reply, Request, RoleView};
 use storage_object::site_roles::FailoverTerm;
 

@@ -13,13 +13,13 @@ pub(crate) use review::{Query, Review};
 
 use super::groups::Groups;
 use super::votes::Votes;
+use crate::error::AdminError;
 use crate::monitoring::received::Receipts;
 use isthmus_backend::{Error, Store};
 use isthmus_drill::is_canary;
 use isthmus_report::consistency::ReplicaState;
 use isthmus_report::failover::{GroupReport, LateSummary, Remark, Topic, late_writes};
 use isthmus_report::received::Received;
-use isthmus_routes::error::AdminError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage_model::version::{Version, VersionKind};

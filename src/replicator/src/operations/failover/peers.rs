@@ -2,10 +2,10 @@
 use super::contacts::{Status, SwitchWish};
 use super::groups::{Groups, not_found};
 use super::obstacles::{self, Obstacle};
+use crate::error::AdminError;
 use futures::future::join_all;
 use isthmus_peer::channel::{CallError, SiteChannel};
 use isthmus_report::failover::{GroupState, Line, SwitchRequest};
-use isthmus_routes::error::AdminError;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 use super::groups::Groups;
 use super::obstacles::{self, Obstacle};
 use super::scanning;
+use crate::error::AdminError;
 use crate::monitoring::elsewhere::Elsewhere;
 use crate::monitoring::link_status::LinkStatus;
 use crate::monitoring::{measured_links, scans};
@@ -12,7 +13,6 @@ use isthmus_backend::external::PolicyFence;
 use isthmus_drill::is_canary;
 use isthmus_report::site_replication::MemberState;
 use isthmus_report::{LinkReport, ScanReport};
-use isthmus_routes::error::AdminError;
 use isthmus_support::words::some_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 //!
 //! An archive gets no expiries, and may get no permanent deletes, so it keeps objects that clients here had lost long before.
 use super::key_history::{KeyHistory, is_later, object};
+use crate::error::AdminError;
 use isthmus_backend::recovery_window::{RecoverableData, Removal};
 use isthmus_backend::{Error, Store};
-use isthmus_routes::error::AdminError;
 use std::sync::Arc;
 use storage_core::lifecycle::{Lifecycle, midnight_after};
 use storage_model::version::Version;

@@ -3,9 +3,9 @@ use super::archive::Merger;
 use super::history::Keys;
 use super::key_history::Times;
 use super::plan::{self, Decision, Pass, Scope, Step};
+use crate::error::AdminError;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use isthmus_routes::error::AdminError;
 use std::sync::Arc;
 use storage_core::clock::Clock;
 

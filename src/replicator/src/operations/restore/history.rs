@@ -1,10 +1,10 @@
 //! Reads the history of a bucket key by key, from this site's store or from a peer.
 use super::key_history::{KeyHistory, Times, object, size};
+use crate::error::AdminError;
 use isthmus_backend::recovery_window::RecoverableData;
 use isthmus_backend::{Error, Store};
 use isthmus_peer::channel::{CallError, SiteChannel};
 use isthmus_report::history::{KeptVersion, KeptVersions, PastFolder, PastObject, Period, Timeline};
-use isthmus_routes::error::AdminError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::VecDeque;

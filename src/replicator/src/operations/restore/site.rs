@@ -1,6 +1,7 @@
 //! What a restore needs to know about this site and its peers: who receives a bucket, who is behind, and where space is short.
 use super::history::{History, OWN_SETTINGS_TOPIC, PEER_TIMEOUT};
 use super::key_history::Times;
+use crate::error::AdminError;
 use crate::monitoring::elsewhere::Elsewhere;
 use crate::monitoring::link_status::LinkStatus;
 use crate::monitoring::received::Receipts;
@@ -16,7 +17,6 @@ use isthmus_report::received::Received;
 use isthmus_report::restore::{RestoreReport, RestoreRequest};
 use isthmus_report::site_replication::MemberState;
 use isthmus_report::verdict::awaits_operator;
-use isthmus_routes::error::AdminError;
 use isthmus_support::words::bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,13 +2,13 @@
 //!
 //! This site is then compared with the restored time. Together, the two say whether every site is as it was.
 use super::site::Site;
+use crate::error::AdminError;
 use crate::outbound::compare::current::{CurrentObjects, Error};
 use crate::outbound::walk::Walk;
 use futures::StreamExt;
 use isthmus_link::current::{Cause, Mismatch, Side};
 use isthmus_peer::channel::CallError;
 use isthmus_report::restore::{RestoreComparison, RestoreReport};
-use isthmus_routes::error::AdminError;
 
 /// Why the comparison with the peers has no result yet.
 pub(super) enum Obstacle {

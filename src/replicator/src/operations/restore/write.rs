@@ -2,13 +2,13 @@
 use super::key_history::size;
 use super::plan::{Skip, Step, Write};
 use super::site::Site;
+use crate::error::AdminError;
 use crate::outbound::peer_reads::{body, with_timeout};
 use backon::{ExponentialBuilder, Retryable};
 use isthmus_backend::Error;
 use isthmus_backend::recovery_window::{HistoryQuery, RecoverableData};
 use isthmus_peer::frame::read::ReadRequest;
 use isthmus_report::restore::RestoreRequest;
-use isthmus_routes::error::AdminError;
 use std::sync::Arc;
 use storage_model::version::{Birth, Order, Version};
 use storage_object::copies::{Restore, RestoreSource, Restored};

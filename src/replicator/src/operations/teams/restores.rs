@@ -1,10 +1,10 @@
 //! Runs the restores that Buckets declare, as ordinary restore jobs.
+use crate::error::AdminError;
 use crate::operations::restore::{DECLARED, Restores};
 use isthmus_backend::recovery_window::Recoverable;
 use isthmus_report::history::exact_time;
 use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
 use isthmus_report::teams::{ClaimState, Replicated, TeamBucket};
-use isthmus_routes::error::AdminError;
 use isthmus_rule::resource::bucket::Restore;
 
 /// The most restores of teams that work at once, which leaves the other places to administrators.

@@ -4,9 +4,9 @@
 //! count is only complete, and only replaces another site's, if this site is known to have all the versions in question.
 use super::search::Search;
 use super::{Case, Late};
+use crate::error::AdminError;
 use isthmus_drill::is_canary;
 use isthmus_report::failover::LateState;
-use isthmus_routes::error::AdminError;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,11 +2,11 @@
 use super::key::{LateKey, reads_alike};
 use super::search::{Candidate, KEYS_AT_ONCE, Search, decode_cursor};
 use super::{Case, Late, Purpose, write_again};
+use crate::error::AdminError;
 use crate::state::outages::hides_late_writes;
 use futures::future::try_join_all;
 use isthmus_backend::{Cursor, Error};
 use isthmus_report::failover::{LateAction, LateState, LateWrite, LateWrites};
-use isthmus_routes::error::AdminError;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use storage_model::version::Version;
