@@ -19,17 +19,26 @@ use super::{exit_code, print_problems, write_ports};
 use anyhow::Context;
 use host::Host;
 use isthmus_config as config;
+use isthmus_journal::sqlite::SqliteJournal;
 use isthmus_report::Kind;
 use isthmus_support::shutdown;
 use serde_json::{Value as Json, json};
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
+use storage_cluster::replicator::ReplicatorNode;
 use storage_core::text_file;
 use storage_node::OpenOptions;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+
+/// How long a node that starts waits to hear from all others, before it runs the replicator by itself.
+const OTHERS_WAIT: Duration = Duration::from_secs(3);
+/// How long the last node that runs only the store must be down before the others continue without it.
+const RESTART_WAIT: Duration = Duration::from_secs(600);
 
 /// Runs the node that `file` configures. `replicator_file` need not exist. Returns the exit code after a shutdown
 /// signal. The other arguments are those of [`super::site::run_on`].
@@ -130,6 +139,9 @@ async fn replicate(host: &Arc<Host>, stop: &CancellationToken) -> Result<Option<
         let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(None) };
         return host.replicate(opened?, None, stop.clone()).await.map(|()| None);
     };
+    if host.file.exists() && !host.shares_files() && host.has_site().await {
+        replicate_beside_plain_stores(host, &journal, stop).await?;
+    }
     let host = host.clone();
     let task = tokio::spawn(async move { tokio::join!(primary::run(&host, &journal), sharing::run(&host, &journal)) });
     let mut task = AbortOnDropHandle::new(task);
@@ -137,4 +149,50 @@ async fn replicate(host: &Arc<Host>, stop: &CancellationToken) -> Result<Option<
         ended.context("the replicator's task failed").map_err(Internal)?;
     }
     Ok(Some(task))
+}
+
+/// Runs the replicator on its local journal until every node could take it over. A node that runs only the store cannot.
+async fn replicate_beside_plain_stores(
+    host: &Arc<Host>,
+    journal: &Path,
+    stop: &CancellationToken,
+) -> Result<(), Failed> {
+    let handle = &host.handle;
+    let can_all_replicate = |nodes: Vec<ReplicatorNode>| {
+        nodes.iter().all(|it| !it.is_up || it.is_removed || it.state.is_some()).then_some(())
+    };
+    // A node that is down may run only the store, and merely be restarting.
+    let are_all_up = |nodes: Vec<ReplicatorNode>| nodes.iter().all(|it| it.is_up || it.is_removed).then_some(());
+    let heard = async {
+        handle.joined().await;
+        timeout(OTHERS_WAIT, handle.until_replicators(are_all_up)).await.is_ok()
+    };
+    let Some(has_heard_all) = stop.run_until_cancelled(heard).await else { return Ok(()) };
+    if has_heard_all && can_all_replicate(handle.replicator_nodes()).is_some() {
+        return Ok(());
+    }
+    handle.update_replicator(|state| state.is_independent = true);
+    let journal =
+        Arc::new(SqliteJournal::open(journal).await.context("cannot open the journal").map_err(Configuration)?);
+    let settings = host.known_settings().await;
+    let replication = Replication::with_journal(settings, journal.clone()).await?;
+    let ending = stop.child_token();
+    let converted = async {
+        loop {
+            handle.until_replicators(can_all_replicate).await;
+            drop(timeout(RESTART_WAIT, handle.until_replicators(are_all_up)).await);
+            if can_all_replicate(handle.replicator_nodes()).is_some() {
+                break;
+            }
+        }
+        ending.cancel();
+        std::future::pending().await
+    };
+    tokio::select! {
+        replicated = host.replicate(replication, None, ending.clone()) => replicated?,
+        () = converted => {}
+    }
+    journal.close().await;
+    handle.update_replicator(|state| state.is_independent = false);
+    Ok(())
 }
