@@ -149,9 +149,13 @@ impl Writer {
     /// begins with this.
     pub(super) fn observe(&mut self, objects: &Objects) {
         let now = Instant::now();
+        let has_several_sites = objects.keys().filter(|(kind, _)| *kind == "Site").count() > 1;
         self.known.retain(|id, known| {
             let Some(object) = objects.get(id).filter(|object| object.uid == known.uid) else { return false };
-            if known.observe(&object.status, now) {
+
+            // Every site of a namespace writes these statuses, so their controllers would correct each other for ever.
+            let has_other_writers = has_several_sites && matches!(object.kind, "Peer" | "StoreUser");
+            if !has_other_writers && known.observe(&object.status, now) {
                 self.outdated.insert(id.clone());
             }
             true

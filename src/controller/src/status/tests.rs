@@ -480,6 +480,29 @@ async fn a_status_that_somebody_else_has_changed_is_repaired() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_status_of_a_peer_is_repaired_only_if_no_other_site_writes_it() {
+    for has_other_site in [false, true] {
+        let mock = Mock::default();
+        let objects = at_the_server(&mock);
+        let cluster = Cluster::new(mock.client(), "default");
+        let mut writer = Writer::new(cluster.clone(), "me");
+        writer.write(&objects, wanted(&objects, true)).await;
+
+        let id = ("Peer", "ams".to_string());
+        let edit = WantedStatus { id: id.clone(), uid: objects[&id].uid.clone(), status: json!({"attachedRules": 9}) };
+        apply_status(&cluster, &edit).await.unwrap();
+        tokio::time::sleep(WATCH_DELAY_MAX).await;
+
+        let mut edited = watched(&mock);
+        if has_other_site {
+            edited.insert(("Site", "waw".into()), Arc::new(Object { kind: "Site", ..Object::default() }));
+        }
+        writer.observe(&edited);
+        assert_eq!(writer.is_written(&id), has_other_site);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stalled_watch_causes_one_more_write_and_no_loop() {
     let mock = Mock::default();
     let stale = at_the_server(&mock);
