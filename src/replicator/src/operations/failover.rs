@@ -19,7 +19,8 @@ mod votes;
 
 pub(crate) use groups::Groups;
 pub use groups::{consents, declare_groups};
-pub(crate) use late::{Purpose, Query, Review, write_again};
+pub(crate) use late::{Purpose, write_again};
+pub use late::{Query, Review};
 pub(crate) use reconciling::Collect;
 pub(crate) use votes::Votes;
 
@@ -48,7 +49,7 @@ const SILENCE_POLL: Duration = Duration::from_millis(100);
 /// The failover groups of one site.
 pub struct Failover {
     pub(crate) groups: Arc<Groups>,
-    pub(crate) late: Late,
+    pub late: Late,
     peers: Peers,
     votes: Arc<Votes>,
     coordination: Arc<Coordination>,
@@ -90,7 +91,7 @@ impl Failover {
     }
 
     /// Describes each group after asking the store.
-    pub(crate) async fn fresh_reports(&self) -> Vec<GroupReport> {
+    pub async fn fresh_reports(&self) -> Vec<GroupReport> {
         if self.groups.is_needed() {
             // A failure appears in the reports.
             _ = self.groups.configure().await;
@@ -99,7 +100,7 @@ impl Failover {
     }
 
     /// Starts a planned switch at the active site, and returns its ID.
-    pub(crate) async fn switch(&self, request: SwitchRequest) -> Result<u64, AdminError> {
+    pub async fn switch(&self, request: SwitchRequest) -> Result<u64, AdminError> {
         check_timeout(request.timeout_millis)?;
         self.peers.switch(&request).await
     }
@@ -129,7 +130,7 @@ impl Failover {
     }
 
     /// Lets this site serve clients with the role and the data that it has. The members that answer are heard first.
-    pub(crate) async fn confirm(&self, name: &str) -> Result<GroupReport, AdminError> {
+    pub async fn confirm(&self, name: &str) -> Result<GroupReport, AdminError> {
         let members = self.groups.current(name).await?.consent.peers;
         let asking = Vec::from_iter(members.iter().map(|site| self.peers.exchange(name, site, Ask::Nothing)));
         join_all(asking).await;
@@ -148,12 +149,7 @@ impl Failover {
 
     /// Activates this site, or with `is_shared` every site, without the `lost` ones. Exactly those must be unreachable,
     /// but one that can store nothing may be named too. So may one without roles, if every site becomes active.
-    pub(crate) async fn force(
-        &self,
-        name: &str,
-        lost: &BTreeSet<String>,
-        is_shared: bool,
-    ) -> Result<GroupReport, AdminError> {
+    pub async fn force(&self, name: &str, lost: &BTreeSet<String>, is_shared: bool) -> Result<GroupReport, AdminError> {
         let lost = BTreeSet::from_iter(lost.iter().map(|site| self.groups.site_id(site)));
         let members = self.groups.current(name).await?.consent.peers;
         let asking = Vec::from_iter(members.iter().map(|site| self.peers.exchange(name, site, Ask::Nothing)));

@@ -93,7 +93,7 @@ impl Migrations {
     }
 
     /// Returns what each migration leaves out. It asks the old stores for their buckets.
-    pub(crate) async fn coverage(&self) -> Result<Vec<Coverage>, store::Error> {
+    pub async fn coverage(&self) -> Result<Vec<Coverage>, store::Error> {
         let docs = self.rules.borrow().migrations.clone();
         let mut all = Vec::new();
         for doc in docs.values().filter(|doc| doc.site == self.site) {

@@ -9,7 +9,7 @@ mod key;
 mod review;
 mod search;
 
-pub(crate) use review::{Query, Review};
+pub use review::{Query, Review};
 
 use super::groups::Groups;
 use super::votes::Votes;
@@ -28,7 +28,7 @@ use storage_object::recovery_window::source_id;
 use storage_object::site_roles::{Group, Incident, Incidents};
 
 /// The late writes of a site's groups.
-pub(crate) struct Late {
+pub struct Late {
     groups: Arc<Groups>,
     votes: Arc<Votes>,
     received: Arc<Receipts>,

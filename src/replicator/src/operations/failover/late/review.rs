@@ -19,7 +19,7 @@ const PAGE_WRITES: usize = 256;
 const PAGE_TIME: Duration = Duration::from_secs(3);
 
 /// Selects a page of late writes.
-pub(crate) struct Query<'a> {
+pub struct Query<'a> {
     pub group: &'a str,
     /// Only this lost site, by its ID or its Peer.
     pub site: Option<&'a str>,
@@ -29,7 +29,7 @@ pub(crate) struct Query<'a> {
 
 /// A decision on the selected late writes.
 #[derive(Clone, Copy)]
-pub(crate) struct Review {
+pub struct Review {
     pub action: LateAction,
     pub is_dry_run: bool,
 }
@@ -83,14 +83,14 @@ struct Task<'a> {
 
 impl Late {
     /// Lists a page of the pending late writes, and of those that the last loss of each site has made current.
-    pub(crate) async fn list(&self, query: Query<'_>) -> Result<LateWrites, AdminError> {
+    pub async fn list(&self, query: Query<'_>) -> Result<LateWrites, AdminError> {
         let (own, incidents) = self.read(&query).await?;
         let cases = self.cases(&query, &own, &incidents);
         self.page(&query, &cases, None).await
     }
 
     /// Applies a decision to a page of late writes, and returns them in their new state.
-    pub(crate) async fn review(&self, query: Query<'_>, review: Review) -> Result<LateWrites, AdminError> {
+    pub async fn review(&self, query: Query<'_>, review: Review) -> Result<LateWrites, AdminError> {
         let named = query.selection.as_ref();
         let selection = named.ok_or_else(|| AdminError::Invalid("name a bucket, or BUCKET/PREFIX".into()))?;
         let (own, mut incidents) = self.read(&query).await?;
