@@ -112,3 +112,21 @@ fn no_type_spreads_over_too_many_files() {
     println!("The widest types: {widest:#?}");
     assert!(widest[0].1 <= IMPL_FILES_MAX, "a type has methods in more than {IMPL_FILES_MAX} files");
 }
+
+#[test]
+fn the_crates_beside_the_store_do_not_depend_on_the_object_layer() {
+    let beside = ["drill", "journal", "link", "peer", "report", "rule", "support"];
+    let below = ["core", "drive", "model", "protocol"];
+    for name in beside {
+        let manifest = read(&format!("src/{name}/Cargo.toml"));
+        let table = manifest.split("\n[").find(|table| table.starts_with("dependencies]")).expect("it has some");
+        for dependency in table.lines().filter_map(|line| line.split(['.', ' ']).next()) {
+            let is_above = match dependency.split_once('-') {
+                Some(("storage", part)) => !below.contains(&part),
+                Some(("isthmus", part)) => part != "macros" && !beside.contains(&part),
+                _ => false,
+            };
+            assert!(!is_above, "src/{name} depends on {dependency}");
+        }
+    }
+}

@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
-use storage_object as object;
 use storage_protocol::journal::JournalRequest;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -164,7 +163,7 @@ impl Task {
         let (owner, head) = (self.journal.owner.clone(), serde_json::to_string(&self.head).map_err(unavailable)?);
         let committed =
             self.journal.store.call(JournalRequest::Commit { owner, generation: self.head.generation, head }).await;
-        if matches!(committed, Err(object::Error::Conflict(_))) {
+        if matches!(committed, Err(storage_protocol::Error::Conflict(_))) {
             self.ended.cancel();
         }
         committed.map_err(unavailable)?;
