@@ -56,6 +56,8 @@ pub struct Refill {
     memory: Mutex<Memory>,
     /// Held while the local store is checked for data loss.
     judging: tokio::sync::Mutex<()>,
+    /// Held while a completed comparison or fetch is saved, so that the journal gets the latest one last.
+    recording: tokio::sync::Mutex<()>,
     /// Whether the startup check for data loss has finished.
     is_started: watch::Sender<bool>,
     /// When the local store last lost data; see [`Refill::last_loss`].
@@ -130,19 +132,18 @@ pub fn has_open_loss(states: &[(String, String)]) -> bool {
 
 impl Refill {
     /// Creates an empty tracker. [`Refill::learn`] loads the state from the journal.
-    /// Creates an empty tracker. [`Refill::learn`] loads the state from the journal.
     pub(crate) fn new(store: Arc<dyn Store>, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
-        let (memory, judging, is_started, last_loss) = Default::default();
         Refill {
             observations: Arc::default(),
             outages: Arc::default(),
             store,
             journal,
             clock,
-            memory,
-            judging,
-            is_started,
-            last_loss,
+            memory: Mutex::default(),
+            judging: Default::default(),
+            recording: Default::default(),
+            is_started: Default::default(),
+            last_loss: Arc::default(),
         }
     }
 
@@ -313,6 +314,8 @@ impl Refill {
 
     /// Records in the journal that a link has compared all keys after these data losses.
     async fn set_compared(&self, link: &str, losses: Losses) {
+        let _recording = self.recording.lock().await;
+        let losses = losses.join(self.compared(link));
         let state = serde_json::to_string(&losses).expect("the value serializes to JSON");
         if self.save_entry(&format!("compared/{link}"), &state).await {
             self.memory.lock().compared.insert(link.into(), losses);
@@ -453,7 +456,11 @@ impl Refill {
         self.memory.lock().fetched.get(link).copied().unwrap_or_default()
     }
 
+    /// Records that a fetch was completed after this loss. Fetches overlap, and one that began earlier may end later, so
+    /// the recorded time never decreases.
     pub(crate) async fn set_fetched(&self, link: &str, loss: u64) {
+        let _recording = self.recording.lock().await;
+        let loss = loss.max(self.fetched_after(link));
         if self.save_entry(&format!("fetched/{link}"), &loss.to_string()).await {
             self.memory.lock().fetched.insert(link.into(), loss);
         }

@@ -77,3 +77,15 @@ async fn a_resync_waits_for_links_that_are_silent_because_thousands_take_turns()
     tokio::time::sleep(LINK_SILENT * 10).await;
     assert!(site.incoming_behind(1).is_empty());
 }
+
+#[tokio::test]
+async fn a_slow_comparison_does_not_undo_the_restore_that_overtook_it() {
+    let (store, journal) = (store().await, MemoryJournal::default());
+    let site = start(&store, &journal).await;
+
+    site.set_fetched("restored/ams", 2_000).await;
+    site.set_fetched("restored/ams", 1_000).await;
+
+    assert_eq!(site.fetched_after("restored/ams"), 2_000);
+    assert_eq!(start(&store, &journal).await.fetched_after("restored/ams"), 2_000, "after a restart");
+}
