@@ -15,7 +15,7 @@ fn the_definitions_in_the_tree_are_those_of_the_types() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("crds");
     for (file, definition) in crd::crds() {
         let held = std::fs::read_to_string(dir.join(&file)).unwrap_or_default();
-        assert!(held == crd::yaml(&definition), "crds/{file} differs from the types; run: cargo run -- crds");
+        assert!(held == crd::yaml(&definition), "crds/{file} differs from the types; run: cargo run -- tools crds");
     }
     let files = std::fs::read_dir(&dir).expect("crds/ is there").count();
     assert_eq!(files, crd::crds().len(), "crds/ holds a file that no kind writes");

@@ -98,7 +98,7 @@ def create_sites(nodes: list[Process], ams: Process) -> None:
 
     invitation = first.succeeds("peer invite ams --all --recovery-window 30d")
     ams.run(f"peer join {re.findall(r'isthmus1-[^ ]+', invitation)[0]} --all --recovery-window 30d")
-    first.run("failover allow --no-wait", check=False)
+    first.succeeds("failover allow")
     ams.succeeds("failover allow")
 
 

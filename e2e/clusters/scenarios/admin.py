@@ -110,7 +110,7 @@ def check_signed_commands(site: Site) -> None:
 
 
 def admin_api(mesh: Mesh) -> None:
-    """Use `mc admin`, the CLI with `--endpoint` and the plugin's S3 commands, and create and remove rules."""
+    """Use `mc admin`, the CLI with `--site` and the plugin's S3 commands, and create and remove rules."""
     site, peer = mesh.sites[:2]
     check_accounts(mesh, site)
     check_status(site, peer, "service/isthmus-s3")

@@ -1,4 +1,4 @@
-//! The S3 client of `drill run --through`. It runs in the command, so that its requests take the same route as those of real
+//! The S3 client of `failover drill run --through`. It runs in the command, so that its requests take the same route as those of real
 //! clients.
 use crate::shared::target;
 use anyhow::{Context, ensure};
