@@ -419,6 +419,21 @@ fn fields_of_a_later_version_are_kept() {
 }
 
 #[test]
+fn the_causes_of_errors_have_their_released_messages() {
+    for (error, kind, text) in [
+        (Error::read_only(2, 3), 6u32, "it is read-only, because a write needs 3 drives and 2 are online"),
+        (Error::throttled(), 6, "writes arrive faster than space is freed"),
+        (Error::EntityTooLarge, 11, "the object would exceed the maximum size of 5 TiB"),
+    ] {
+        let mut released = Fields::default();
+        released.put(1, &kind);
+        released.put(23, &text.to_owned());
+        assert_eq!(error_to_bytes(&error), released.to_bytes());
+        assert_eq!(format!("{:?}", error_from_bytes(&released.to_bytes())), format!("{error:?}"));
+    }
+}
+
+#[test]
 fn an_error_means_the_same_at_the_other_end() {
     let sent = |error: Error| error_from_bytes(&error_to_bytes(&error));
     for error in [

@@ -286,7 +286,7 @@ impl World {
         let opened = match self.objects.reader.open(BUCKET, key, version).await {
             Ok(opened) => opened,
             Err(Error::NoSuchKey | Error::NoSuchVersion | Error::DeleteMarker { .. }) => return Ok(None),
-            Err(Error::Unavailable(why)) => return Err(why),
+            Err(Error::Unavailable(why)) => return Err(why.to_string()),
             Err(err) => panic!("GET {key}: {err}"),
         };
         let size = opened.version().birth.as_ref().expect("it was written").size_bytes;

@@ -162,7 +162,7 @@ async fn a_write_that_compaction_keeps_waiting_is_refused_only_if_it_does_not_fi
     drive.disk().set_free(Some(34 << 20));
     let writes = async {
         let refused = store.objects.operations.put("box", "refused", NewObject::default(), body(10)).await.err();
-        assert_matches!(&refused, Some(Error::Unavailable(why)) if why.contains("space is freed"));
+        assert_matches!(&refused, Some(Error::Unavailable(why)) if why.to_string().contains("space is freed"));
         assert!(matches!(store.objects.reader.open("box", "refused", None).await, Err(Error::NoSuchKey)));
         let just_above_the_reserve = 520 << 20;
         drive.disk().set_free(Some(just_above_the_reserve));

@@ -154,7 +154,7 @@ pub struct ExternalStore {
 }
 
 fn all_readable(mut failed: FailedKeys) -> Result<(), Error> {
-    let error = |(key, problem): (String, Problem)| Error::Unavailable(format!("{problem} (key {key:?})"));
+    let error = |(key, problem): (String, Problem)| Error::unavailable(format!("{problem} (key {key:?})"));
     failed.pop_first().map(error).map_or(Ok(()), Err)
 }
 

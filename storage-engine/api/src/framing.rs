@@ -111,7 +111,7 @@ fn from_trailers(trailers: &HeaderMap) -> Option<Error> {
     let value = trailers.get(ERROR_TRAILER)?;
     let bytes = STANDARD.decode(value.as_bytes());
     Some(bytes.map_or_else(
-        |err| Error::Unavailable(format!("cannot decode the store's error response: {err}")),
+        |err| Error::unavailable(format!("cannot decode the store's error response: {err}")),
         |b| error_from_bytes(&b),
     ))
 }

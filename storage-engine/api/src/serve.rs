@@ -222,7 +222,7 @@ impl ApiServer {
             // These changes have several steps, so they finish even if the caller goes away.
             Some("Accounts" | "Provision" | "Pools" | "Lifecycle") => {
                 let answered = tokio::spawn(audit::answer(self, request, leaving)).await;
-                answered.unwrap_or_else(|error| respond(Err(Error::Unavailable(error.to_string()))))
+                answered.unwrap_or_else(|error| respond(Err(Error::unavailable(error))))
             }
             _ => self.answer(request, &leaving).await,
         }

@@ -134,7 +134,7 @@ impl Sets {
             drop(view);
             view = Box::pin(self.load()).await?;
         }
-        view.problem.clone().map_or(Ok(view), |problem| Err(Error::Unavailable(problem)))
+        view.problem.clone().map_or(Ok(view), |problem| Err(Error::unavailable(problem)))
     }
 
     /// Returns a receiver that is notified when the pools change.

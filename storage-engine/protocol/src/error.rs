@@ -35,6 +35,9 @@ pub enum Error {
     InvalidPartOrder,
     #[error("part {0} is smaller than 5 MiB; only the last part may be smaller")]
     EntityTooSmall(u16),
+    /// The parts of an upload are too large together. Nothing was written. The private API recognizes this message.
+    #[error("the object would exceed the maximum size of 5 TiB")]
+    EntityTooLarge,
     /// The body does not match its declared length or checksum. Nothing was written.
     #[error("{0} does not match the body")]
     BadDigest(String),
@@ -44,7 +47,7 @@ pub enum Error {
     /// Too few drives answered, or the request conflicted with concurrent requests. The outcome of a write is unknown;
     /// retry.
     #[error("the store is temporarily unavailable: {0}")]
-    Unavailable(String),
+    Unavailable(Unavailability),
     /// The write needs another site, which did not answer in time. The message says whether it may have taken effect; retry.
     #[error("{0}")]
     Replication(String),
@@ -83,46 +86,72 @@ pub enum Error {
     Guarded(#[from] guard::GuardRefusal),
 }
 
-/// How the message of a write that was refused for lack of a write quorum begins.
+/// How the message of [`Unavailability::ReadOnly`] begins.
 const READ_ONLY: &str = "it is read-only";
-/// The message of a write that was refused because it waited too long for compaction.
+/// The message of [`Unavailability::Throttled`].
 const THROTTLED: &str = "writes arrive faster than space is freed";
-/// The message of a multipart upload whose parts are too large together.
-const TOO_LARGE: &str = "the object would exceed the maximum size of 5 TiB";
+
+/// The cause of an [`Error::Unavailable`]. The private API carries only its message, so the two constants above cannot change.
+#[derive(Debug, thiserror::Error)]
+pub enum Unavailability {
+    /// A write was refused because the store has no write quorum. The message says how many drives are online.
+    #[error("{0}")]
+    ReadOnly(String),
+    /// A write waited too long for compaction. Nothing was written.
+    #[error("{}", THROTTLED)]
+    Throttled,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl Unavailability {
+    /// Reads the cause from the message that another process has sent.
+    pub fn decode(message: String) -> Self {
+        if message.starts_with(READ_ONLY) {
+            Self::ReadOnly(message)
+        } else if message == THROTTLED {
+            Self::Throttled
+        } else {
+            Self::Other(message)
+        }
+    }
+}
+
+impl From<&str> for Unavailability {
+    fn from(message: &str) -> Self {
+        Self::Other(message.to_owned())
+    }
+}
 
 impl Error {
-    /// Returns the error for a part or an object that exceeds the maximum size of objects. Nothing was written.
-    pub fn too_large() -> Error {
-        Error::Invalid(TOO_LARGE.into())
-    }
-
-    /// Whether an upload was refused because its object would be too large.
-    pub fn is_too_large(&self) -> bool {
-        matches!(self, Error::Invalid(why) if why == TOO_LARGE)
+    /// Returns an [`Error::Unavailable`] whose cause no caller distinguishes.
+    pub fn unavailable(why: impl ToString) -> Error {
+        Error::Unavailable(Unavailability::Other(why.to_string()))
     }
 
     /// Returns the error for a write that waited too long for compaction. Nothing was written.
     pub fn throttled() -> Error {
-        Error::Unavailable(THROTTLED.into())
+        Error::Unavailable(Unavailability::Throttled)
     }
 
     /// Whether a write was refused because it waited too long for compaction.
     pub fn is_throttled(&self) -> bool {
-        matches!(self, Error::Unavailable(why) if why == THROTTLED)
+        matches!(self, Error::Unavailable(Unavailability::Throttled))
     }
 
     /// Returns the error for a write that was refused because only `writable` of the `needed` drives take writes.
     pub fn read_only(writable: usize, needed: usize) -> Error {
-        Error::Unavailable(format!("{READ_ONLY}, because a write needs {needed} drives and {writable} are online"))
+        let message = format!("{READ_ONLY}, because a write needs {needed} drives and {writable} are online");
+        Error::Unavailable(Unavailability::ReadOnly(message))
     }
 
     /// Whether a write was refused because the store has no write quorum.
     pub fn is_read_only(&self) -> bool {
-        matches!(self, Error::Unavailable(why) if why.starts_with(READ_ONLY))
+        matches!(self, Error::Unavailable(Unavailability::ReadOnly(_)))
     }
 }
 
 /// Converts a drive error to [`Error::Unavailable`], for work that needs that specific drive and is retried later.
 pub fn unavailable(error: impl Into<RequestError>) -> Error {
-    Error::Unavailable(error.into().to_string())
+    Error::unavailable(error.into())
 }

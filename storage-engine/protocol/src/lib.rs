@@ -23,7 +23,7 @@ pub mod replica;
 mod secret;
 pub mod site_roles;
 
-pub use error::Error;
+pub use error::{Error, Unavailability};
 pub use secret::Secret;
 
 use bytes::Bytes;

@@ -73,7 +73,7 @@ impl AdminCall {
     /// # Errors
     /// [`Error::Unavailable`] if no memory becomes free in time.
     pub async fn reserve_listing(&self) -> Result<(), Error> {
-        budget::reserve(Need::LISTING).await.map_err(|error| Error::Unavailable(error.to_string()))
+        budget::reserve(Need::LISTING).await.map_err(Error::unavailable)
     }
 
     /// Returns the kind of each notification target that a bucket may use, by name.
@@ -99,7 +99,7 @@ pub fn watch_requests(
         return Err(Error::Unavailable("the store is stopping, or has no primary node".into()));
     }
     let lines = handler.watchers.watch(format, call.caller.still_may(action), ends, duration);
-    let too_many = || Error::Unavailable(format!("{WATCHERS_MAX} clients are watching requests already; stop one"));
+    let too_many = || Error::unavailable(format!("{WATCHERS_MAX} clients are watching requests already; stop one"));
     *call.caller.stream.lock() = Some(lines.ok_or_else(too_many)?);
     Ok(())
 }

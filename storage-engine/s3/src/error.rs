@@ -118,7 +118,7 @@ pub fn from_object(error: Error, by_id: bool) -> S3Error {
         }
         Error::CustomerKey(why) => S3Error::with_message(S3ErrorCode::InvalidRequest, why),
         Error::Guarded(why) => s3_error!(AccessDenied, "Access Denied because {}.", object_lock_message(why)),
-        Error::Invalid(_) if error.is_too_large() => {
+        Error::EntityTooLarge => {
             s3_error!(EntityTooLarge, "The parts of this upload exceed the maximum object size of 5 TiB.")
         }
         Error::Invalid(why) => S3Error::with_message(S3ErrorCode::InvalidArgument, why),

@@ -130,7 +130,7 @@ impl NetworkStore {
             Ok(answered) => answered,
             Err(ConnectionBroken(why)) => Err(match failed.get() {
                 Some(why) => Error::Body(std::io::Error::other(why.clone())),
-                None => Error::Unavailable(why),
+                None => Error::unavailable(why),
             }),
         }
     }
@@ -169,7 +169,7 @@ impl NetworkStore {
             Ok(Err(_)) => Err(self.away("this process is stopping")),
             Err(_) => {
                 let why = self.trouble().or(broken.map(|(_, why)| why));
-                Err(Error::Unavailable(
+                Err(Error::unavailable(
                     why.unwrap_or_else(|| format!("the store at {} was unreachable", self.endpoint)),
                 ))
             }
@@ -177,7 +177,7 @@ impl NetworkStore {
     }
 
     fn away(&self, why: &str) -> Error {
-        Error::Unavailable(format!("the store at {} cannot be reached: {why}", self.endpoint))
+        Error::unavailable(format!("the store at {} cannot be reached: {why}", self.endpoint))
     }
 }
 
@@ -202,7 +202,7 @@ impl ApiClient for NetworkStore {
 
         let mut messages = Vec::new();
         if has_messages(&answer) {
-            while let Some(message) = reader.message().await.map_err(|error| Error::Unavailable(error.to_string()))? {
+            while let Some(message) = reader.message().await.map_err(Error::unavailable)? {
                 messages.push(message);
             }
         }
@@ -234,7 +234,7 @@ async fn exchange(
     let message = match reader.message().await {
         Ok(Some(message)) => message,
         Ok(None) => {
-            return Ok(Err(Error::Unavailable(format!(
+            return Ok(Err(Error::unavailable(format!(
                 "{operation}: empty response from the store, HTTP status {status}"
             ))));
         }

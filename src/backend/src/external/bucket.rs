@@ -38,7 +38,7 @@ impl Bucket<'_> {
             Some(it) if it.0 > called_at || it.0.elapsed() < age_max && recorded.is_some() && confirms(&it.1) => it,
             _ => &*last.insert((Instant::now(), self.remote.creation_times().await)),
         };
-        Ok(times.as_ref().map_err(|problem| Error::Unavailable(problem.to_string()))?.get(self.name()).copied())
+        Ok(times.as_ref().map_err(Error::unavailable)?.get(self.name()).copied())
     }
 
     /// Checks that the bucket exists and is the one that the catalog describes. A different bucket gets a new catalog, so

@@ -48,7 +48,7 @@ pub async fn await_first_scan(catalog: &Catalog, selected: &Prefixes) -> Result<
     while catalog.note(&LISTED).is_none() || !catalog.note(&LISTED_PREFIXES).unwrap_or_default().includes(selected) {
         if since.elapsed() > FIRST_SCAN_WAIT {
             return Err(match catalog.note(&FAILURE) {
-                Some(problem) => Error::Unavailable(problem.to_string()),
+                Some(problem) => Error::unavailable(problem),
                 None => unavailable(
                     ReasonCode::Scanning,
                     format!("the first scan of bucket {} has not finished", catalog.info.bucket),

@@ -93,7 +93,7 @@ async fn forward(store: &ExternalStore, call: &Call, term: String) -> Result<Opt
                 return Ok(Some(value));
             }
             Some(Reply::Refused(why)) => return Err(Error::Conflict(why)),
-            Some(Reply::Failed(why)) => return Err(Error::Unavailable(why)),
+            Some(Reply::Failed(why)) => return Err(Error::unavailable(why)),
             None if notes.get(TERM) != Some(&term) => break,
             None => {}
         }
@@ -179,7 +179,7 @@ async fn reply(store: &ExternalStore, roles: &FailoverRoles, calls: i64, name: S
         let reply = match execute(store, roles, call).await {
             Ok(value) => Reply::Done { value, listed_millis: store.buckets_listed_at() },
             Err(Error::Conflict(why)) => Reply::Refused(why),
-            Err(Error::Unavailable(why)) => Reply::Failed(why),
+            Err(Error::Unavailable(why)) => Reply::Failed(why.to_string()),
             Err(error) => Reply::Failed(error.to_string()),
         };
         _ = store.urgent_db.set_note(calls, &name, Some(&json!(reply).to_string())).await;

@@ -21,9 +21,9 @@ impl Problem {
                 ReasonCode::BucketNotFound,
                 format!("{error} at the S3 endpoint; create it or correct the bucket name"),
             ),
-            Error::Unavailable(text) => match text.split_once(": ") {
+            Error::Unavailable(why) => match why.to_string().split_once(": ") {
                 Some((word, message)) if !word.contains(' ') => (word.into(), message.to_owned()),
-                _ => (ReasonCode::StoreUnavailable, text.clone()),
+                _ => (ReasonCode::StoreUnavailable, why.to_string()),
             },
             _ => (ReasonCode::StoreUnavailable, error.to_string()),
         };
@@ -56,7 +56,7 @@ pub fn affects_one_key(error: &Error) -> bool {
 
 /// Returns the error for a failure that may be temporary. [`Problem::of`] reads the reason code from it.
 pub(super) fn unavailable(reason: ReasonCode, message: impl std::fmt::Display) -> Error {
-    Error::Unavailable(format!("{reason}: {message}"))
+    Error::unavailable(format!("{reason}: {message}"))
 }
 
 pub(super) fn busy() -> Error {

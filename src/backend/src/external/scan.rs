@@ -102,7 +102,7 @@ impl Scanner<'_> {
             catalog.set_note(&ATTRIBUTES_READ, Some(progress.updated_millis)).await?;
         }
         catalog.set_note(&RUNNING, None).await?;
-        progress.problem.map_or(Ok(()), |problem| Err(Error::Unavailable(problem.to_string())))
+        progress.problem.map_or(Ok(()), |problem| Err(Error::unavailable(problem)))
     }
 
     /// Merges the listed keys, and the catalog's keys between them. After the last page, that includes all that remain.

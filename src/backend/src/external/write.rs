@@ -105,7 +105,7 @@ fn failed(bucket: &str, error: s3::Error) -> Error {
             format!("{error}; check the permissions of the credentials in spec.store.s3 of the Site"),
         ),
         _ => {
-            Error::Unavailable(error.to_string().replace("spec.s3.", "spec.store.s3.").replace("the Peer", "the Site"))
+            Error::unavailable(error.to_string().replace("spec.s3.", "spec.store.s3.").replace("the Peer", "the Site"))
         }
     }
 }

@@ -82,7 +82,7 @@ fn unreadable_keys(store: &ExternalStore, bucket: &str) -> Option<ConditionRepor
 fn report(peer: Option<String>, store: &ExternalStore, state: BucketState) -> ScanReport {
     let is_recent = |at: &u64| store.clock().now_millis().abs_diff(*at) < REBUILD_SHOWN_MILLIS;
     // An outage between two scans makes the lag unknown too.
-    let outage = || store.unreachable().map(|message| Problem::of(&Error::Unavailable(message)));
+    let outage = || store.unreachable().map(|message| Problem::of(&Error::unavailable(message)));
     let (error_reason, error) = state.error.or_else(outage).map(|problem| (problem.reason, problem.message)).unzip();
     ScanReport {
         peer,

@@ -98,7 +98,7 @@ impl Import {
         let bucket = self.shared.store.bucket(&rule.bucket).await.map_err(Error::Local)?;
         let id = LinkId { rule: rule.uid.clone(), bucket: bucket.id, peer: self.view.far_end() };
         let loaded = self.shared.journal.load(&id, 1).await;
-        let (checkpoint, _) = loaded.map_err(|error| Error::Source(store::Error::Unavailable(error.to_string())))?;
+        let (checkpoint, _) = loaded.map_err(|error| Error::Source(store::Error::unavailable(error)))?;
         let floor = checkpoint.and_then(|checkpoint| checkpoint.floor);
         let backlog = self.importer.backlog(&rule.bucket, floor.as_ref(), &self.settings.interest()).await;
         backlog.map(|backlog| (backlog.versions, backlog.bytes)).map_err(Error::Source)

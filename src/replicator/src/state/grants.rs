@@ -136,7 +136,7 @@ impl Grants {
 pub(crate) async fn local_buckets(store: &dyn Store) -> Result<Vec<String>, Error> {
     let Some(health) = store.health().await? else { return Ok(Vec::new()) };
     match health.usage_error {
-        Some(why) => Err(Error::Unavailable(why)),
+        Some(why) => Err(Error::unavailable(why)),
         None => Ok(health.buckets.into_iter().map(|usage| usage.bucket).collect()),
     }
 }

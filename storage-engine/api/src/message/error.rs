@@ -2,7 +2,7 @@
 use super::tag;
 use storage_core::seal::KeyError;
 use storage_model::wire::Fields;
-use storage_object::Error;
+use storage_object::{Error, Unavailability};
 
 /// Encodes an error. Errors that only apply to S3 requests are sent as [`Error::Invalid`] with their message.
 pub fn error_to_bytes(error: &Error) -> Vec<u8> {
@@ -13,7 +13,7 @@ pub fn error_to_bytes(error: &Error) -> Vec<u8> {
         Error::NoSuchVersion => (3, String::new()),
         Error::BadDigest(what) => (4, what.clone()),
         Error::Body(err) => (5, err.to_string()),
-        Error::Unavailable(why) => (6, why.clone()),
+        Error::Unavailable(why) => (6, why.to_string()),
         Error::Tier { .. } | Error::Replication(_) => (6, error.to_string()),
         Error::Full => (7, String::new()),
         Error::Conflict(why) => (8, why.clone()),
@@ -36,7 +36,7 @@ pub fn error_from_bytes(bytes: &[u8]) -> Error {
     let read = Fields::parse(bytes).and_then(|mut f| Ok((f.need::<u32>(tag::KIND)?, f.need::<String>(tag::TEXT)?)));
     let (kind, text) = match read {
         Ok(read) => read,
-        Err(err) => return Error::Unavailable(format!("cannot decode the store's error response: {err}")),
+        Err(err) => return Error::unavailable(format!("cannot decode the store's error response: {err}")),
     };
     match kind {
         1 => Error::NoSuchBucket(text),
@@ -44,17 +44,18 @@ pub fn error_from_bytes(bytes: &[u8]) -> Error {
         3 => Error::NoSuchVersion,
         4 => Error::BadDigest(text),
         5 => Error::Body(std::io::Error::other(text)),
-        6 => Error::Unavailable(text),
+        6 => Error::Unavailable(Unavailability::decode(text)),
         7 => Error::Full,
         8 => Error::Conflict(text),
         9 => Error::Corrupt(text),
         10 => Error::Expired,
+        11 if text == Error::EntityTooLarge.to_string() => Error::EntityTooLarge,
         11 => Error::Invalid(text),
         12 => Error::BucketExists,
         13 => KeyError::Unset.into(),
         14 => KeyError::Missing(text).into(),
         15 => KeyError::Unknown(text).into(),
-        _ => Error::Unavailable(text),
+        _ => Error::unavailable(text),
     }
 }
 

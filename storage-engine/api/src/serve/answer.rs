@@ -68,7 +68,7 @@ fn data_body(head: Bytes, bytes: Body) -> UnsyncBoxBody<Bytes, Infallible> {
 }
 
 fn to_trailers(err: std::io::Error) -> HeaderMap {
-    let error = err.downcast::<Error>().unwrap_or_else(|err| Error::Unavailable(err.to_string()));
+    let error = err.downcast::<Error>().unwrap_or_else(Error::unavailable);
     let value = HeaderValue::from_str(&STANDARD.encode(error_to_bytes(&error)));
     HeaderMap::from_iter([(
         hyper::header::HeaderName::from_static(ERROR_TRAILER),

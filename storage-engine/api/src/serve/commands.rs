@@ -29,7 +29,7 @@ impl ReplicatorRelease {
     /// Fails if the replicator is known to be too old. The replicator shows the error in its status.
     pub fn check(&self) -> Result<(), Error> {
         match self.old.get() {
-            Some(old) => Err(Error::Unavailable(format!("the store refuses this replicator: {old}"))),
+            Some(old) => Err(Error::unavailable(format!("the store refuses this replicator: {old}"))),
             None => Ok(()),
         }
     }

@@ -47,7 +47,7 @@ pub(super) async fn answer(
         SEND_OPERATION => {
             let (method, path, body) = decode(name, &request)?;
             let sent = server.relay.send(method, path, body).await;
-            let reply = sent.map_err(|error| Error::Unavailable(error.to_string()))?;
+            let reply = sent.map_err(Error::unavailable)?;
             encode(name, &(reply.status, String::from_utf8_lossy(&reply.body)))?
         }
         // A read of the ordered feed waits without a limit, which would keep the connection from closing.

@@ -30,7 +30,7 @@ impl AuditArchive for Front {
             net::receive::<Option<String>>(&mut socket).await?.map_or(Ok(()), |why| Err(io::Error::other(why)))
         };
         let sent = timeout(TRANSFER_MAX, send).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        sent.map_err(|error| Error::Unavailable(format!("the primary has not stored the file: {error}")))
+        sent.map_err(|error| Error::unavailable(format!("the primary has not stored the file: {error}")))
     }
 }
 

@@ -106,7 +106,7 @@ impl Clients {
         let opened = match objects.reader.open(key.0, key.1, version).boxed().await {
             Ok(opened) => opened,
             Err(Error::NoSuchKey | Error::NoSuchVersion | Error::DeleteMarker { .. }) => return Ok(None),
-            Err(Error::Unavailable(why)) => return Err(unreadable(why)),
+            Err(Error::Unavailable(why)) => return Err(unreadable(why.to_string())),
             Err(error) => panic!("GET {key:?}: {error}"),
         };
         let birth = opened.version().birth.clone().unwrap();

@@ -97,7 +97,7 @@ pub(super) async fn drill(objects: &Objects, bucket: &str, request: DrillRequest
 
 /// Sends an S3 request. [`Error::Conflict`] stands for status 503, with which a site turns its clients away.
 async fn call(s3: &S3Client, method: Method, target: String, body: Bytes) -> Result<Response<Bytes>, Error> {
-    let response = s3(method, target, body).await.map_err(|error| Error::Unavailable(format!("{error:#}")))?;
+    let response = s3(method, target, body).await.map_err(|error| Error::unavailable(format!("{error:#}")))?;
     let why = format!("S3 answered {}", response.status());
     match response.status() {
         status if status.is_success() => Ok(response),

@@ -252,7 +252,7 @@ impl Buckets {
                 lifted => return lifted.map(|_| ()),
             }
         }
-        Err(Error::Unavailable(format!("bucket {} is being modified concurrently; retry the request", bucket.name)))
+        Err(Error::unavailable(format!("bucket {} is being modified concurrently; retry the request", bucket.name)))
     }
 
     /// Marks the bucket as replicated, which means that its versions may also exist at other sites from now on.
@@ -342,7 +342,7 @@ impl Buckets {
                 swapped => return swapped.map(|_| ()),
             }
         }
-        Err(Error::Unavailable(format!("bucket {name} is being modified concurrently; retry the request")))
+        Err(Error::unavailable(format!("bucket {name} is being modified concurrently; retry the request")))
     }
 }
 

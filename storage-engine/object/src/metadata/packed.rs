@@ -152,7 +152,7 @@ impl Packs {
             if range.start.as_str() <= place {
                 let read: Result<Vec<Bytes>, _> =
                     self.sets.read_blobs(&record, 0..content.size_bytes).try_collect().await;
-                let pack = Pack::from_bytes(&read.map_err(|err| Error::Unavailable(err.to_string()))?.concat());
+                let pack = Pack::from_bytes(&read.map_err(Error::unavailable)?.concat());
                 let pack = pack.ok_or_else(|| Error::Corrupt(format!("cannot decode system object {key:?}")))?;
                 return Ok(StoredPack { pack, range, seen: Some(order) });
             }

@@ -339,7 +339,7 @@ impl FailoverRoles {
             return Ok(group);
         }
         if !matches!(event, Event::Configure { .. }) {
-            return Err(Error::Unavailable(format!("the store has not applied failover group {name} yet")));
+            return Err(Error::unavailable(format!("the store has not applied failover group {name} yet")));
         }
         if self.names_where(|saved| saved.group.is_in_use()).len() >= GROUPS_MAX {
             return Err(Error::Conflict(format!("a site can have at most {GROUPS_MAX} failover groups")));

@@ -108,6 +108,6 @@ impl View {
     pub(crate) fn of_blob(&self, blob: Uuid) -> Result<&Arc<ErasureSet>, Error> {
         let id = SetId::of_blob(blob);
         let set = self.pool(id.pool).and_then(|pool| pool.sets.get(usize::from(id.index)));
-        set.ok_or_else(|| Error::Unavailable(format!("the data was in {id}, which is gone; retry the request")))
+        set.ok_or_else(|| Error::unavailable(format!("the data was in {id}, which is gone; retry the request")))
     }
 }

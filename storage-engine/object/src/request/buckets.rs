@@ -31,7 +31,7 @@ impl BucketAdmin {
     ) -> Result<(), Error> {
         name::check(name)?;
         let buckets = &self.buckets;
-        let changed = || Error::Unavailable(format!("bucket {name} is being modified concurrently; retry the request"));
+        let changed = || Error::unavailable(format!("bucket {name} is being modified concurrently; retry the request"));
         let busy = |error: Error| if is_race(&error) { changed() } else { error };
         let (bucket, sharing, seen) = match buckets.stored_bucket(name).await {
             Err(Error::NoSuchBucket(_)) => {

@@ -170,7 +170,7 @@ impl ErasureSet {
                 Some(max) => floor = max.max(ballot),
             }
         }
-        Err(Error::Unavailable(format!(
+        Err(Error::unavailable(format!(
             "the write conflicted with concurrent writes to the same key {ATTEMPTS_MAX} times; retry the request"
         )))
     }
@@ -564,6 +564,6 @@ impl Fanout {
             return Error::Full;
         }
         let why = self.why.clone().unwrap_or_else(|| "no write quorum could be reached".into());
-        Error::Unavailable(format!("the write reached too few drives ({}): {why}", self.tally.holders()))
+        Error::unavailable(format!("the write reached too few drives ({}): {why}", self.tally.holders()))
     }
 }

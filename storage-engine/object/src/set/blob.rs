@@ -170,7 +170,7 @@ impl BlobSet {
 
 /// Returns why a stream of stored data failed.
 pub(crate) fn read_error(error: std::io::Error) -> Error {
-    error.downcast().unwrap_or_else(|error| Error::Unavailable(error.to_string()))
+    error.downcast().unwrap_or_else(Error::unavailable)
 }
 
 /// Converts the error of a spawned task. A task only ends early if it panics, and the panic is then resumed here, or if

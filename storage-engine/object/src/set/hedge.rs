@@ -174,7 +174,7 @@ where
 
 fn too_few(answers: usize, wanted: usize, last_error: Option<RequestError>) -> Error {
     let why = last_error.map(|error| error.to_string()).unwrap_or_default();
-    Error::Unavailable(format!("too few drives answered ({answers} of the {wanted} needed): {why}"))
+    Error::unavailable(format!("too few drives answered ({answers} of the {wanted} needed): {why}"))
 }
 
 /// The replies to requests that were sent to several drives. It ends without the replies of avoided drives, if enough

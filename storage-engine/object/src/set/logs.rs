@@ -153,7 +153,7 @@ impl<'s> Logs<'s> {
         answers += tails.len();
         if answers < self.set.quorum.read() {
             let why = last_error.map_or_else(|| "the other drives are offline".to_owned(), |err| err.to_string());
-            return Err(Error::Unavailable(format!(
+            return Err(Error::unavailable(format!(
                 "too few drives answered to read the change feed ({answers} of {}): {why}",
                 self.set.quorum.read()
             )));

@@ -212,7 +212,7 @@ impl ErasureSet {
     ) -> Result<Vec<Record>, Error> {
         let read = self.quorum.read();
         if views.len() < read {
-            return Err(Error::Unavailable(format!("too few drives answered ({} of the {read} needed)", views.len())));
+            return Err(Error::unavailable(format!("too few drives answered ({} of the {read} needed)", views.len())));
         }
         // For a key with many versions, later requests only ask for the versions that are being resolved.
         let extent = match views.iter().any(|(_, view)| view.rest.is_some()) {
@@ -283,7 +283,7 @@ impl ErasureSet {
         let views: Vec<KeyView> = answers.into_iter().filter_map(|(_, view)| view.ok()).collect();
         let read = self.quorum.read();
         if views.len() < read {
-            Err(Error::Unavailable(format!("too few drives answered ({} of the {read} needed)", views.len())))
+            Err(Error::unavailable(format!("too few drives answered ({} of the {read} needed)", views.len())))
         } else {
             Ok(views)
         }

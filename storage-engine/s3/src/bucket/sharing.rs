@@ -53,7 +53,7 @@ impl BucketSharing {
     pub async fn answer_teams(&self, request: team_buckets::Request) -> Result<team_buckets::Response, Error> {
         let mut claims = self.claims.clone().lock_owned().await;
         let finished = tokio::spawn(async move { claims.answer(request).await }).await;
-        finished.map_err(|error| Error::Unavailable(error.to_string()))?
+        finished.map_err(Error::unavailable)?
     }
 
     pub async fn answer(&self, request: Request) -> Result<Response, Error> {
@@ -120,7 +120,7 @@ impl BucketSharing {
     async fn run(&self, input: Input) -> Result<Response, Error> {
         let rounds = self.rounds.clone();
         let finished = tokio::spawn(async move { rounds.run(input).await }).await;
-        finished.map_err(|error| Error::Unavailable(error.to_string()))?
+        finished.map_err(Error::unavailable)?
     }
 
     /// Runs rounds as changes arrive, until `is_reached` returns true or `wait_millis` has passed.

@@ -126,7 +126,7 @@ pub(super) async fn answer(accounts: &Accounts, request: Request) -> Result<Resp
 }
 
 fn check(members: &BTreeSet<String>, member: &str) -> Result<(), Error> {
-    let unknown = || Error::Unavailable(format!("the store has not been told to share accounts with {member}"));
+    let unknown = || Error::unavailable(format!("the store has not been told to share accounts with {member}"));
     members.contains(member).then_some(()).ok_or_else(unknown)
 }
 

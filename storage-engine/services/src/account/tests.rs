@@ -251,7 +251,7 @@ async fn where_the_store_has_master_keys_the_secrets_are_sealed() {
     assert!(held.values().all(|text| !text.contains(name) && !text.contains(&key.secret_key.0)), "{held:?}");
     assert!(accounts(&with_keys().await).await.now().secret(&key.access_key, 0).is_some());
     let without = Accounts::new(set.start(), Declaration::default()).read_made().await;
-    assert_matches!(&without, Err(Error::Unavailable(why)) if why.contains("encryption_keys_file"));
+    assert_matches!(&without, Err(Error::Unavailable(why)) if why.to_string().contains("encryption_keys_file"));
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ impl NetworkStore {
         let command = Full::new(framed(serde_json::json!([method, path, body]).to_string().as_bytes()));
         // A command is sent only once, because it may not be safe to repeat.
         let answered = exchange(sender, SEND_OPERATION, command.map_err(|never| match never {}).boxed_unsync()).await;
-        let answered = answered.map_err(|broken| Error::Unavailable(broken.0))?;
+        let answered = answered.map_err(|broken| Error::unavailable(broken.0))?;
         let (_, mut reader) = answered?;
         serde_json::from_slice(&reader.message().await?.unwrap_or_default())
             .map_err(|error| Error::Invalid(error.to_string()))

@@ -123,7 +123,7 @@ async fn an_open_tail_goes_on_where_it_was_when_the_store_comes_back() {
     let tasks = served.tasks.clone();
     let (certificates, drives, port) = served.die().await;
     trouble(&store).await;
-    assert_matches!(store.backlog(BUCKET, None, &Interest::default()).await, Err(Error::Unavailable(why)) if why.contains("127.0.0.1"));
+    assert_matches!(store.backlog(BUCKET, None, &Interest::default()).await, Err(Error::Unavailable(why)) if why.to_string().contains("127.0.0.1"));
     let served = Served::over(certificates, drives, port).await;
     let second = put(&served, "second").await;
     let mut batch = within(tail).await.unwrap().unwrap();

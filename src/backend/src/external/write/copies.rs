@@ -326,7 +326,7 @@ impl<'a> KeyWriter<'a> {
                 return Ok(());
             }
         }
-        Err(Error::Unavailable(format!("key {} is being modified concurrently", self.key)))
+        Err(Error::unavailable(format!("key {} is being modified concurrently", self.key)))
     }
 
     /// Deletes the older copies of versions that were written again. An object that a local client wrote stays, because

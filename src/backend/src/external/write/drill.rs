@@ -64,7 +64,7 @@ async fn write(store: &ExternalStore, bucket: &str, key: &str, bytes: Option<Byt
     // Ceph creates no delete marker on top of another one.
     let existing = plan::newest(&guard.rows).filter(|row| is_delete && row.version.is_delete_marker());
     let row = guard.rows.values().find(|row| plan::has_copy(row, &store_id)).or(existing);
-    let row = row.ok_or_else(|| Error::Unavailable(format!("the store does not list the new version of {key}")))?;
+    let row = row.ok_or_else(|| Error::unavailable(format!("the store does not list the new version of {key}")))?;
     Ok(DrillReply::Made(row.version.id))
 }
 

@@ -95,7 +95,7 @@ async fn wait_for_state(store: &ExternalStore, limit: Duration, holds: impl Fn(&
 async fn wait_until_applied(store: &ExternalStore) -> Result<(), Error> {
     let is_over = wait_for_state(store, ROUND_MAX, |state| state.is_idle() || state.error.is_some()).await;
     let error = if is_over { store.sharing.borrow().error.clone() } else { Some("it is reading its buckets".into()) };
-    error.map_or(Ok(()), |why| Err(Error::Unavailable(why)))
+    error.map_or(Ok(()), |why| Err(Error::unavailable(why)))
 }
 
 /// Sends a site replication request to the leader. Each replicator also keeps the configuration itself, in case it becomes the

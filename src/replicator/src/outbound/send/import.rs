@@ -49,7 +49,8 @@ pub enum Error {
 /// The errors of an external store begin with their reason code, which the link's status shows as a condition.
 fn source_message(error: &store::Error) -> String {
     match error {
-        store::Error::Unavailable(message) | store::Error::Invalid(message) => message.clone(),
+        store::Error::Unavailable(why) => why.to_string(),
+        store::Error::Invalid(message) => message.clone(),
         error => format!("cannot read the source: {error}"),
     }
 }
@@ -175,7 +176,7 @@ impl Importer {
         let policy = Policy { restores: change.is_none(), ..self.policy(settings) };
         let transfer = Transfer { importer: self.clone(), claim, limits, policy, key: key.into(), id, change, stop };
         let ended = tokio::spawn(transfer.run()).await;
-        ended.map_err(|error| Error::Local(store::Error::Unavailable(error.to_string())))?
+        ended.map_err(|error| Error::Local(store::Error::unavailable(error)))?
     }
 
     fn policy(&self, settings: &Settings) -> Policy {

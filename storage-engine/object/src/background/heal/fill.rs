@@ -320,7 +320,7 @@ impl Healer {
         let (from, to) = (distance(&before, heads) as f64, distance(&fill.position, heads) as f64);
         self.copy_in_batches(&copies, &|part| note(from + (to - from) * part)).await;
         if targets.iter().all(|target| !target.has_all_records()) {
-            return Err(Error::Unavailable(targets.iter().find_map(Target::failure).cloned().unwrap_or_default()));
+            return Err(Error::unavailable(targets.iter().find_map(Target::failure).cloned().unwrap_or_default()));
         }
         Ok(to > 0.0)
     }

@@ -150,7 +150,7 @@ impl Buckets {
                 Ok(()) => return self.confirm_bucket(&bucket).await.map(|()| true),
             }
         }
-        Err(Error::Unavailable(format!(
+        Err(Error::unavailable(format!(
             "the {} of bucket {name} is being modified concurrently; retry the request",
             kind.name()
         )))

@@ -189,7 +189,7 @@ impl Buckets {
                 swapped => return swapped.map(drop),
             }
         }
-        Err(Error::Unavailable(format!("bucket {name} is being modified concurrently; retry the request")))
+        Err(Error::unavailable(format!("bucket {name} is being modified concurrently; retry the request")))
     }
 }
 

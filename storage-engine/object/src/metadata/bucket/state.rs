@@ -231,7 +231,7 @@ impl Bucket {
     /// Refuses to create an object in a migrating bucket, where no client would see it.
     pub(crate) fn check_not_migrating(&self) -> Result<(), Error> {
         if self.is_migrating() {
-            return Err(Error::Unavailable(format!("bucket {} takes no local writes until its cutover", self.name)));
+            return Err(Error::unavailable(format!("bucket {} takes no local writes until its cutover", self.name)));
         }
         Ok(())
     }

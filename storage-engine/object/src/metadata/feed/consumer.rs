@@ -316,7 +316,7 @@ impl Feed {
                 written => return written.map(|_| after),
             }
         }
-        Err(Error::Unavailable(format!(
+        Err(Error::unavailable(format!(
             "change feed consumer {name} is being modified concurrently; retry the request"
         )))
     }

@@ -61,7 +61,7 @@ impl Quotas {
             if let Some(ledger) = ledger {
                 let counted = ledger.uploads.last_bytes(deadline).await;
                 bytes += counted
-                    .map_err(|why| Error::Unavailable(format!("the open uploads of bucket {} {why}", bucket.name)))?;
+                    .map_err(|why| Error::unavailable(format!("the open uploads of bucket {} {why}", bucket.name)))?;
             }
             all.push(BucketUsage { bucket: bucket.name, objects, bytes, quota: bucket.quota });
         }

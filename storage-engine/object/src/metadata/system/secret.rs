@@ -22,7 +22,7 @@ pub fn fields_of(keys: &Keyring, name: &str, text: String) -> Result<BTreeMap<St
         return Ok(BTreeMap::from([(TEXT.to_owned(), text)]));
     }
     let data_key = DataKey::new(entropy::secret());
-    let seal = keys.wrap(None, &data_key, name.as_bytes()).map_err(|why| Error::Unavailable(why.to_string()))?;
+    let seal = keys.wrap(None, &data_key, name.as_bytes()).map_err(Error::unavailable)?;
     let encode = |bytes: Vec<u8>| BASE64_STANDARD.encode(bytes);
     Ok(BTreeMap::from([
         (SEALED.to_owned(), encode(data_key.seal(0, text.as_bytes()))),
@@ -40,7 +40,7 @@ pub fn text_of(keys: &Keyring, name: &str, fields: &BTreeMap<String, String>) ->
     let decode = |name: &str| BASE64_STANDARD.decode(fields.get(name)?).ok();
     let (sealed, data_key) = decode(SEALED).zip(decode(DATA_KEY)).ok_or_else(broken)?;
     let seal = Seal::new(fields.get(MASTER_KEY).ok_or_else(broken)?, data_key);
-    let data_key = keys.unwrap(&seal, name.as_bytes()).map_err(|why| Error::Unavailable(why.to_string()))?;
+    let data_key = keys.unwrap(&seal, name.as_bytes()).map_err(Error::unavailable)?;
     String::from_utf8(decrypt(&data_key, &sealed).ok_or_else(broken)?).map_err(|_| broken())
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct AssembledObject {
 ///
 /// # Errors
 /// [`Error::InvalidPart`], [`Error::InvalidPartOrder`], [`Error::EntityTooSmall`], [`Error::BadDigest`],
-/// [`Error::Invalid`].
+/// [`Error::EntityTooLarge`], [`Error::Invalid`].
 pub(crate) fn assemble(
     named: &[PartRef],
     stored: &BTreeMap<u16, SystemDocument>,
@@ -91,7 +91,7 @@ pub(crate) fn assemble(
         });
     }
     if whole.size_bytes > OBJECT_BYTES_MAX {
-        return Err(Error::too_large());
+        return Err(Error::EntityTooLarge);
     }
     whole.fields.extend(copied.to_document());
     whole.etag = format!("{}-{}", hex::encode(md5s.finalize()), named.len());

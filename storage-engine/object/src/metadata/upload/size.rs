@@ -37,7 +37,7 @@ pub(crate) async fn check_object_size(
     let mut others = parts_with(system, upload, InDoubt::ListObjects).await?;
     others.remove(&number);
     let stored_bytes: u64 = others.values().map(|part| part.content.size_bytes).sum();
-    if stored_bytes.saturating_add(size_bytes) > OBJECT_BYTES_MAX { Err(Error::too_large()) } else { Ok(()) }
+    if stored_bytes.saturating_add(size_bytes) > OBJECT_BYTES_MAX { Err(Error::EntityTooLarge) } else { Ok(()) }
 }
 
 /// Returns the bytes in the parts of each open upload of a bucket, by upload ID.

@@ -146,7 +146,7 @@ impl Copies {
         // The write is counted before it reads the fences, so a new fence either stops it or waits for it.
         let _writing = self.buckets.fences.write(&bucket.name);
         if let Some(fence) = self.buckets.fences.check(&bucket.name, true) {
-            return Err(Error::Unavailable(format!("the bucket is fenced by failover drill {}", fence.drill)));
+            return Err(Error::unavailable(format!("the bucket is fenced by failover drill {}", fence.drill)));
         }
         operations.coordinator.site_roles.admit(&bucket.name).await?;
 

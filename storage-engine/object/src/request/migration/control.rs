@@ -177,7 +177,7 @@ async fn changed_credentials(seen: &Upstream, old: &OldBucket) -> Result<Option<
 /// Tries the credentials, so that wrong ones never replace working ones, and prepares them for storage.
 async fn checked_secret(migrations: &Arc<Migrations>, old: &OldBucket) -> Result<BTreeMap<String, String>, Error> {
     let probed = probe(migrations, old).await;
-    probed.map_err(|error| Error::Unavailable(format!("it cannot list the old bucket {}: {error}", old.bucket)))?;
+    probed.map_err(|error| Error::unavailable(format!("it cannot list the old bucket {}: {error}", old.bucket)))?;
     secret::fields_of(&migrations.bucket_admin.encryptor.keys, SECRET_NAME, serde_json::json!(old.keys).to_string())
 }
 

@@ -110,7 +110,7 @@ impl Upstream {
         let parts = OldRequest::new(Method::GET, &upload.key).query("uploadId", &upload.upload_id);
         let Err(error) = self.ask(parts.query("max-parts", "1")).await else { return Ok(Some(upload.clone())) };
         if !error.is(StatusCode::NOT_FOUND) {
-            return Err(Error::Unavailable(format!("cannot check the upload of {:?}: {error}", upload.key)));
+            return Err(Error::unavailable(format!("cannot check the upload of {:?}: {error}", upload.key)));
         }
         self.forget_upload(&upload.key, &upload.upload_id).await.map(|()| None)
     }

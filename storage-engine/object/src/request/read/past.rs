@@ -81,7 +81,7 @@ impl Reader {
     pub async fn past_bucket(self: &Arc<Self>, name: &str, at_millis: u64) -> Result<PastBucket, Error> {
         let now = self.sets.clock.present().millis();
         if at_millis > now {
-            return Err(Error::Unavailable(format!("{} is still in the future at this site", exact_time(at_millis))));
+            return Err(Error::unavailable(format!("{} is still in the future at this site", exact_time(at_millis))));
         }
 
         let current = self.buckets.current(name).await?;

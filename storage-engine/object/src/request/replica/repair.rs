@@ -100,7 +100,7 @@ impl Replicas {
             let end = offset + if data_key.is_some() { plain_bytes(stored_bytes) } else { stored_bytes };
             let read: Result<Vec<Bytes>, _> = self.reader.read_record(source, None, offset..end).try_collect().await;
             let plain =
-                read.map_err(|err| Error::Unavailable(format!("cannot read the received data: {err}")))?.concat();
+                read.map_err(|err| Error::unavailable(format!("cannot read the received data: {err}")))?.concat();
             // Reusing the key and nonces reveals nothing, because the same plaintext yields the same ciphertext.
             let first_block = slice.stripe * u64::from(blob.stripe_bytes) / SEALED_BYTES as u64;
             let stored = match data_key {

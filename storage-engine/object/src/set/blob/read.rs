@@ -306,7 +306,7 @@ impl ShardLosses {
     /// if the drives that did not answer could make up k shards, because a retry can then succeed.
     fn error(&self, blob: &Blob, have: usize) -> Error {
         match have + self.unreachable >= usize::from(blob.k) {
-            true => Error::Unavailable(format!(
+            true => Error::unavailable(format!(
                 "only {have} of the {} shards needed to read blob {} are reachable",
                 blob.k, blob.id
             )),

@@ -115,7 +115,7 @@ impl<'a> ShardRewrite<'a> {
         match err {
             _ if self.complete.count_ones() as usize >= needed => Ok(()),
             RequestError::Failed(drive::Error::Full { .. }) => Err(Error::Full),
-            _ => Err(Error::Unavailable(format!("fewer than {needed} drives can store their shard: {err}"))),
+            _ => Err(Error::unavailable(format!("fewer than {needed} drives can store their shard: {err}"))),
         }
     }
 }

@@ -441,7 +441,7 @@ impl<'a> BlobWriter<'a> {
         match working >= self.write_quorum {
             true => Ok(()),
             false if self.is_full => Err(Error::Full),
-            false => Err(Error::Unavailable(format!(
+            false => Err(Error::unavailable(format!(
                 "only {working} of the {} drives needed for a write quorum stored their shard",
                 self.write_quorum
             ))),

@@ -50,12 +50,12 @@ impl Provisioner {
         if let Some(directory) = &self.tls_directory {
             ca_bundle = read_ca(&directory.join("ca.crt")).await?;
             let [file, _] = ServerCertificate::files_in(directory);
-            certificate_names = Some(dns_names(&file).await.map_err(|error| Error::Unavailable(error.to_string()))?);
+            certificate_names = Some(dns_names(&file).await.map_err(Error::unavailable)?);
         }
         let is_like_minio = compatibility::is_on(&self.handler.objects).await;
         Ok(EndpointSettings {
             region: self.handler.region.to_string(),
-            accepts_any_region: is_like_minio.map_err(|error| Error::Unavailable(error.to_string()))?,
+            accepts_any_region: is_like_minio.map_err(Error::unavailable)?,
             domains: self.domains.iter().map(|domain| domain.to_ascii_lowercase()).collect(),
             certificate_names,
             listen: Some(self.listen),
@@ -74,7 +74,7 @@ async fn read_ca(file: &Path) -> Result<Option<String>, Error> {
     match text_file::read_async(file).await {
         Ok(pem) => Ok(Some(pem).filter(|pem| (1..=CA_BYTES_MAX).contains(&pem.len()) && !pem.contains("PRIVATE KEY"))),
         Err(error) if matches!(error.kind(), NotFound | PermissionDenied | InvalidData) => Ok(None),
-        Err(error) => Err(Error::Unavailable(format!("cannot read {}: {error}", file.display()))),
+        Err(error) => Err(Error::unavailable(format!("cannot read {}: {error}", file.display()))),
     }
 }
 

@@ -74,7 +74,7 @@ pub async fn set_history(handler: &S3Handler, bucket: &str, days: Option<u32>) -
         let edit = |now: Option<&str>| if now == held.as_deref() { wanted.clone() } else { now.map(str::to_owned) };
         handler.objects.buckets.edit_bucket_document(bucket, DocumentKind::Lifecycle, &edit).await?;
         if handler.objects.buckets.bucket_document(bucket, DocumentKind::Lifecycle).await? != wanted {
-            return Err(Error::Unavailable(format!("the lifecycle rules of bucket {bucket} changed meanwhile; retry")));
+            return Err(Error::unavailable(format!("the lifecycle rules of bucket {bucket} changed meanwhile; retry")));
         }
     }
     Ok(Response::Done)

@@ -209,7 +209,7 @@ impl Case {
             self.local = Local::read(handler, &self.local.name).await?;
             self.select_scopes();
         }
-        Err(Error::Unavailable(format!("bucket {} is being modified concurrently", self.local.name)))
+        Err(Error::unavailable(format!("bucket {} is being modified concurrently", self.local.name)))
     }
 
     /// Applies the next change that the local bucket needs, and returns whether there was one.

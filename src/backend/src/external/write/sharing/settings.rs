@@ -141,7 +141,7 @@ async fn read_settled<T, Part: PartialEq, F: Future<Output = Result<T, Error>>>(
     for _ in 1..AGREEING_READS {
         let next = read().await?;
         if own_part(&next) != own_part(&first) {
-            return Err(Error::Unavailable(format!("the store has not settled on a recent change of its {part_name}")));
+            return Err(Error::unavailable(format!("the store has not settled on a recent change of its {part_name}")));
         }
     }
     Ok(first)

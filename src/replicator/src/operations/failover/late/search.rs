@@ -155,7 +155,7 @@ impl<'a> Search<'a> {
 
         let batch = timeout(BATCH_TIMEOUT, store.changes(bucket, self.cursor.as_ref(), BATCH)).await;
         let batch =
-            batch.map_err(|_| Error::Unavailable(format!("the change feed of bucket {bucket} is stalled")))??;
+            batch.map_err(|_| Error::unavailable(format!("the change feed of bucket {bucket} is stalled")))??;
         let mut seen = BTreeSet::new();
         let versions = batch.events.into_iter().map(|event| event.version);
         let mut keys = Vec::from_iter(versions.filter(|it| incidents.points_to(incident, it)).map(|it| it.key));

@@ -373,6 +373,6 @@ impl Reader {
 
 fn broken(error: io::Error) -> Error {
     Error::Source(error.downcast::<store::Error>().unwrap_or_else(|error| {
-        store::Error::Unavailable(format!("the download from the source was interrupted: {error}"))
+        store::Error::unavailable(format!("the download from the source was interrupted: {error}"))
     }))
 }

@@ -37,7 +37,7 @@ impl Remote {
         }
         let store = self.store.borrow().clone();
         let store = store.ok_or_else(|| Error::Unavailable("the source has not been reached yet".into()))?;
-        store.map_err(|why| Error::Unavailable(why.to_string()))
+        store.map_err(Error::unavailable)
     }
 }
 
@@ -104,7 +104,7 @@ impl Importer {
 /// local bucket is gone.
 fn map_source_error(error: Error) -> Error {
     match error {
-        Error::NoSuchBucket(name) => Error::Unavailable(format!("bucket {name} does not exist at the source")),
+        Error::NoSuchBucket(name) => Error::unavailable(format!("bucket {name} does not exist at the source")),
         error => error,
     }
 }

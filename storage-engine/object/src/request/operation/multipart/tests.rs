@@ -91,7 +91,7 @@ async fn the_first_part_that_makes_an_object_too_large_is_refused() {
     // The body of the large part is missing, so it must be refused by its stated size.
     for (number, size_bytes, text) in [(1, Some(5 << 30), ""), (1_025, Some(4), "four"), (1_025, None, "four")] {
         let error = send(number, size_bytes, text).await.unwrap_err();
-        assert!(error.is_too_large(), "part {number}: {error}");
+        assert_matches!(error, Error::EntityTooLarge, "part {number}");
     }
     // A repeated part replaces the earlier one, and is not added to it.
     for _ in 0..2 {

@@ -186,7 +186,7 @@ impl UploadTurns {
         self.begin(if waited < STRIPE_WAIT_WHILE_SCARCE { Turn::Pipeline } else { Turn::Stripe }).await?;
         let spooled = spool.read(reader.collected.len()).await;
         let mut stripe =
-            spooled.map_err(|error| Error::Unavailable(format!("cannot read the upload's spool file: {error}")))?;
+            spooled.map_err(|error| Error::unavailable(format!("cannot read the upload's spool file: {error}")))?;
         stripe.extend_from_slice(&reader.collected);
         reader.collected = Bytes::from(stripe).into();
         reader.gather().await
