@@ -3,7 +3,7 @@
 //! Such a link promises that if X was acknowledged before Y began, a client that sees Y at the peer also sees X. It numbers its
 //! changes and sends them in parallel. The peer *stages* them, and *publishes* the longest gapless prefix that ends a batch.
 use storage_model::version::VersionId;
-use storage_protocol::publication::{BATCH_TORN, Progress, Slot};
+use storage_protocol::publication::{PollProblem, Progress, Slot};
 
 /// How a peer applies the changes of a link in commit order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,15 +25,6 @@ pub struct PollAnswer {
     pub problem: Option<PollProblem>,
 }
 
-/// What has gone wrong with a publication.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PollProblem {
-    /// The replica shows only a part of a batch, because the data of the rest was lost.
-    BatchTorn,
-    /// The peer cannot publish what it has, or cannot be asked. The message is for operators.
-    Stalled(String),
-}
-
 impl PollAnswer {
     /// The answer to a poll that has failed.
     pub fn failed(message: String) -> Self {
@@ -41,12 +32,9 @@ impl PollAnswer {
     }
 }
 
-/// Converts the peer's answer to a poll. The released message format describes a problem only as text.
 impl From<Progress> for PollAnswer {
     fn from(Progress { published, is_lost, error, .. }: Progress) -> Self {
-        let problem =
-            error.map(|text| if text == BATCH_TORN { PollProblem::BatchTorn } else { PollProblem::Stalled(text) });
-        PollAnswer { published, is_lost, problem }
+        PollAnswer { published, is_lost, problem: error }
     }
 }
 

@@ -41,6 +41,6 @@ mod tests {
         assert_eq!((poll.published, poll.staged, poll.skipped[0].number, poll.is_out_of_order), (2, 3, 4, true));
         let golden = r#"{"published":2,"is_lost":true,"staged_bytes":7,"error":"full"}"#;
         let answer: Progress = serde_json::from_str(golden).unwrap();
-        assert_eq!((answer.published, answer.is_lost, answer.error.as_deref()), (2, true, Some("full")));
+        assert_eq!((answer.published, answer.is_lost, answer.error.map(String::from)), (2, true, Some("full".into())));
     }
 }

@@ -14,8 +14,8 @@ pub const STAGED_CHANGES_MAX: u64 = 16_384;
 const STAGING_FULL: &str = "no more changes can be staged until earlier ones are published";
 /// The end of the error for a request whose run a later one has replaced. It is part of the peer protocol.
 const RUN_REPLACED: &str = "the link has started again since this request was sent";
-/// The [`Progress::error`] that tells a link, once, that its replica shows a part of a batch. It is part of the peer protocol.
-pub const BATCH_TORN: &str = "a batch was applied only in part, because its data was lost";
+/// The text of [`PollProblem::BatchTorn`]. It is part of the peer protocol.
+const BATCH_TORN: &str = "a batch was applied only in part, because its data was lost";
 
 /// Why a store does not take a request of an ordered link, where the link must react. The messages carry it as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,8 +103,32 @@ pub struct Progress {
     /// Whether staged changes are gone, so that the sender must repeat all that are not published.
     pub is_lost: bool,
     pub staged_bytes: u64,
-    /// Why a complete batch is not published yet.
-    pub error: Option<String>,
+    pub error: Option<PollProblem>,
+}
+
+/// What has gone wrong with a publication. The messages carry it as text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum PollProblem {
+    /// The replica shows only a part of a batch, because the data of the rest was lost. A link is told once.
+    BatchTorn,
+    /// The peer cannot publish a complete batch, or cannot be asked. The message is for operators.
+    Stalled(String),
+}
+
+impl From<String> for PollProblem {
+    fn from(text: String) -> Self {
+        if text == BATCH_TORN { PollProblem::BatchTorn } else { PollProblem::Stalled(text) }
+    }
+}
+
+impl From<PollProblem> for String {
+    fn from(problem: PollProblem) -> Self {
+        match problem {
+            PollProblem::BatchTorn => BATCH_TORN.to_owned(),
+            PollProblem::Stalled(message) => message,
+        }
+    }
 }
 
 /// A published version that conflicts with another version of its key.
@@ -117,6 +141,17 @@ pub type Polled = (Progress, Vec<Conflicting>);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_problem_of_a_poll_has_its_released_text() {
+        for (problem, json) in [
+            (PollProblem::BatchTorn, r#""a batch was applied only in part, because its data was lost""#),
+            (PollProblem::Stalled("the drives are full".into()), r#""the drives are full""#),
+        ] {
+            assert_eq!(serde_json::to_string(&problem).unwrap(), json);
+            assert_eq!(serde_json::from_str::<PollProblem>(json).unwrap(), problem);
+        }
+    }
 
     #[test]
     fn the_refusals_of_released_peers_are_recognized() {

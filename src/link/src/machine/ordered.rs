@@ -5,13 +5,14 @@
 //! an acknowledgement always means what it meant when its push was sent.
 use super::{Flight, Load};
 use crate::brake::is_delete;
-use crate::order::{Blocker, Disorder, Mode, OrderState, Placement, PollAnswer, PollProblem, Wait};
+use crate::order::{Blocker, Disorder, Mode, OrderState, Placement, PollAnswer, Wait};
 use crate::planted::{self, Planted};
 use crate::scope::{self, Item};
 use crate::sequence::{Entry, Stage};
 use crate::{Action, Change, Failure, Machine, Millis, Outcome, PushId, Reason, RetryRequest, RowState};
 use crate::{SkipCause, Why};
 use storage_core::feed::Cursor;
+use storage_protocol::publication::PollProblem;
 
 /// The most unanswered polls in one run. A poll starts beside an unanswered one only to report a slot that stays empty.
 const POLLS_MAX: usize = 4;

@@ -3,7 +3,7 @@ use super::*;
 use crate::order::{Disorder, PollAnswer, Wait};
 use std::assert_matches;
 use storage_model::version::Stamp;
-use storage_protocol::publication::{BATCH_TORN, Poll, Progress};
+use storage_protocol::publication::{Poll, PollProblem, Progress};
 
 const EIGHT_DAYS: Millis = 8 * 86_400_000;
 
@@ -117,9 +117,9 @@ fn a_batch_that_the_peer_applied_in_part_disturbs_the_order() {
     acknowledge(&mut link, 10, changed(1..=4), None);
     link.has_left_order();
 
-    link.answer(11, Progress { error: Some("full".into()), ..Progress::default() });
+    link.answer(11, Progress { error: Some(PollProblem::Stalled("full".into())), ..Progress::default() });
     assert!(!link.has_left_order());
-    link.answer(11, Progress { error: Some(BATCH_TORN.into()), ..Progress::default() });
+    link.answer(11, Progress { error: Some(PollProblem::BatchTorn), ..Progress::default() });
     assert!(link.has_left_order());
 }
 

@@ -255,7 +255,7 @@ impl Publisher {
             published: state.queue.published,
             is_lost: is_lost(&state),
             staged_bytes: state.queue.bytes,
-            error: if is_torn { Some(BATCH_TORN.to_owned()) } else { state.error.clone() },
+            error: if is_torn { Some(PollProblem::BatchTorn) } else { state.error.clone().map(PollProblem::Stalled) },
         };
         Ok((progress, std::mem::take(&mut state.conflicts)))
     }

@@ -3,7 +3,7 @@ use super::encryption::with_keys;
 use super::repair::bytes;
 use super::*;
 use crate::copies::{ReplicaCopy, Restore, RestoreSource};
-use crate::publication::{BATCH_TORN, Poll, Progress, Slot, Stage, Ticket};
+use crate::publication::{Poll, PollProblem, Progress, Slot, Stage, Ticket};
 use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
@@ -302,7 +302,7 @@ async fn a_batch_that_lacks_staged_data_is_reported_to_the_replicator_and_once_t
     assert_eq!(peer.publisher.torn_buckets(), ["bucket"]);
     for is_told in [true, false] {
         let (progress, _) = peer.publisher.poll(poll()).await.unwrap();
-        assert_eq!(progress.error.as_deref() == Some(BATCH_TORN), is_told);
+        assert_eq!(progress.error == Some(PollProblem::BatchTorn), is_told);
     }
 
     skip_time(Duration::from_secs(5)).await;
