@@ -10,14 +10,13 @@ pub mod traffic;
 pub mod uploads;
 
 use crate::harness::mesh::Sites;
-use crate::harness::{self, http};
+use crate::harness::{self, http, socket};
 use crate::harness::{Layout, Site};
 use crate::wait;
 use anyhow::{Context, Result, ensure};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
-use isthmus_cli::shared::socket;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 

@@ -13,6 +13,7 @@ pub mod pair;
 pub mod rng;
 pub mod servers;
 mod site;
+pub mod socket;
 mod switches;
 
 pub use handle::Process;
@@ -201,21 +202,4 @@ fn claim_ports() -> Range<u16> {
         }
     }
     panic!("all test ports are taken");
-}
-
-/// Posts JSON to an admin socket, with more patience than the CLI has. The error is the whole response.
-pub async fn post<T: serde::de::DeserializeOwned>(
-    socket: &Path,
-    path: &str,
-    body: &impl serde::Serialize,
-) -> Result<T, String> {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let body = serde_json::to_string(body).expect("JSON");
-    let head = format!("POST {path} HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
-    let mut stream = tokio::net::UnixStream::connect(socket).await.expect("connect to the admin socket");
-    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.expect("send the request");
-    let mut response = String::new();
-    let read = tokio::time::timeout(std::time::Duration::from_secs(90), stream.read_to_string(&mut response));
-    read.await.expect("a response in time").expect("read the response");
-    response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok()).ok_or(response)
 }

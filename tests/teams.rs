@@ -9,10 +9,10 @@ mod self_service;
 
 use crate::harness::Site;
 use crate::harness::files;
+use crate::harness::socket;
 use crate::wait;
 use anyhow::{Context, Result, ensure};
 use aws_sdk_s3::Client;
-use isthmus_cli::shared::socket;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::fs;

@@ -130,7 +130,7 @@ async fn commands_on_the_socket_and_requests_of_a_peer_are_audited_once() {
 
     // The socket ignores unknown names, so they must not hide what a command does.
     let request = json!({"remove_user": {"user": "ann", "other": 1}});
-    harness::post::<Json>(&site.root().join("fra/admin.sock"), "/accounts?other=1", &request).await.unwrap();
+    harness::socket::post::<Json>(&site.root().join("fra/admin.sock"), "/accounts?other=1", &request).await.unwrap();
     audit.only(json!({"operation": "RemoveUser", "target": "user=ann"})).await;
 
     let dir = tempfile::tempdir().unwrap();

@@ -1,6 +1,6 @@
 //! Tests a separate store whose volumes are replaced with empty ones, as Kubernetes does when their claims are deleted.
 use super::*;
-use isthmus_cli::shared::socket;
+use crate::harness::socket;
 use isthmus_report::SiteReport;
 use std::assert_matches;
 

@@ -348,7 +348,7 @@ async fn what_is_wrong_with_a_target_stops_its_own_link_and_is_said() {
             "{link:?}"
         );
         let explained: serde_json::Value =
-            isthmus_cli::shared::socket::get(&fra.socket(), &format!("/explain?bucket=orders&key={rule}/key"))
+            crate::harness::socket::get(&fra.socket(), &format!("/explain?bucket=orders&key={rule}/key"))
                 .await
                 .expect("explain");
         assert!(explained.to_string().contains(reason), "{rule}: {explained}");

@@ -429,8 +429,7 @@ async fn a_target_that_drops_metadata_or_whose_credentials_end_stops_its_own_lin
             "{link:?}"
         );
         let asked = format!("/explain?bucket=orders&key={rule}/key");
-        let explained: serde_json::Value =
-            isthmus_cli::shared::socket::get(&fra.socket(), &asked).await.expect("explain");
+        let explained: serde_json::Value = crate::harness::socket::get(&fra.socket(), &asked).await.expect("explain");
         assert!(explained.to_string().contains(reason), "{rule}: {explained}");
     }
     fra.drained("good").await;

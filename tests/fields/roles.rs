@@ -2,12 +2,11 @@
 use super::{link, patch, peer, read, separate_roles};
 use crate::harness::fleet::Fleet;
 use crate::harness::fleet::shape::Shape;
-use crate::harness::{free_ports, http};
+use crate::harness::{free_ports, http, socket};
 use crate::integrations::events::until;
 use crate::operations::commands::ended;
 use crate::wait;
 use anyhow::Context;
-use isthmus_cli::shared::socket;
 use isthmus_report::SiteReport;
 use serde_json::json;
 use std::fs;

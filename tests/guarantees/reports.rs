@@ -3,7 +3,7 @@ use super::s3::{BUCKET, content};
 use super::sites::{ROUND_TRIP, Sites};
 use super::{both_options, decided_by};
 use crate::harness::Site;
-use isthmus_cli::shared::socket;
+use crate::harness::socket;
 use isthmus_drill::report::{Report, Verdict};
 use isthmus_report::answer::ConflictReport;
 use serde_json::json;

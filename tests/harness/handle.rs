@@ -1,8 +1,8 @@
 //! [`Process`]: the builder and handle of one server.
 use super::{http, tail};
+use crate::harness::socket;
 use crate::wait;
 use anyhow::{Result, ensure};
-use isthmus_cli::shared::socket;
 use isthmus_cli::status;
 use isthmus_report::SiteReport;
 use std::fs;

@@ -1,8 +1,8 @@
 //! Moves the active role. A switch is never repeated, because a test would then pass even if most switches were undone.
 use super::Site;
 use super::mesh::Sites;
+use crate::harness::socket;
 use anyhow::ensure;
-use isthmus_cli::shared::socket;
 use isthmus_report::failover::GroupReport;
 
 impl Site {

@@ -158,7 +158,7 @@ async fn a_webhook_is_told_of_every_change_although_it_and_the_store_fail() {
     none.notification_configuration(NotificationConfiguration::builder().build()).send().await.expect("nobody is told");
     let consumers = async || {
         let all: Vec<isthmus_report::ConsumerReport> =
-            isthmus_cli::shared::socket::get(&site.socket(), "/consumers").await.expect("a list");
+            crate::harness::socket::get(&site.socket(), "/consumers").await.expect("a list");
         all.is_empty()
     };
     until("nothing is kept for it", site, consumers).await;

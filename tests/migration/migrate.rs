@@ -9,10 +9,10 @@ mod whole_path;
 
 use crate::harness::Site;
 use crate::harness::servers::{self, Endpoint, Minio};
+use crate::harness::socket;
 use crate::wait;
 use anyhow::ensure;
 use aws_sdk_s3::Client;
-use isthmus_cli::shared::socket;
 use isthmus_report::migration::{BucketMigration, MigrationReport};
 use std::collections::BTreeMap;
 use tempfile::TempDir;

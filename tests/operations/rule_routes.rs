@@ -1,17 +1,15 @@
 //! Tests `/rules` and `/resources` at a site whose resources are at a mock API server.
 use crate::fields::kubernetes::watch_api_server;
 use crate::harness::fleet::{BUCKET, Fleet};
+use crate::harness::socket;
 use isthmus_admin::setup::{Documents, Objects};
-use isthmus_cli::shared::socket::{self, Method};
 use isthmus_report::resources::{ResourceReport, RuleOutcome, RuleRequest};
 use isthmus_rule::refs::Refs;
 use isthmus_rule::watch_kube::cluster::Cluster;
 use serde_json::{Value as Json, json};
-use std::time::Duration;
 use test_support::api_server::Mock;
 
 const RULE: &str = "ReplicationRule";
-const TIMEOUT: Duration = Duration::from_mins(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
@@ -23,10 +21,10 @@ async fn only_a_rule_without_a_manager_is_changed_at_an_api_server() {
     let (socket, name) = (fra.socket(), format!("{BUCKET}-to-ams"));
     let post = async |version_deletes, dry_run| -> RuleOutcome {
         let request = RuleRequest { bucket: BUCKET.into(), peer: "ams".into(), both: false, version_deletes, dry_run };
-        crate::harness::post(&socket, "/rules", &request).await.unwrap()
+        socket::post(&socket, "/rules", &request).await.unwrap()
     };
     let path = format!("/rules?name={name}");
-    let delete = async || socket::ask_within::<Vec<String>>(&socket, Method::DELETE, &path, TIMEOUT).await;
+    let delete = async || socket::delete::<Vec<String>>(&socket, &path).await;
     let cluster = Cluster::new(api.client(), "default");
     let manager_with = async |metadata: Json| {
         let cleared = json!({"labels": null, "annotations": null, "managedFields": null, "ownerReferences": null});

@@ -1,8 +1,8 @@
 //! Tests `/rules`, `/resources` and `/lag-history` at sites whose resources are files.
 use super::until;
 use crate::harness::pair::{Pair, assert_contains, create, is_versioned, last_command, until_has};
+use crate::harness::socket;
 use isthmus_admin::setup::{Documents, Folder};
-use isthmus_cli::shared::socket::{self, Method};
 use isthmus_report::resources::{LagHistory, ResourceReport, RuleOutcome, RuleRequest};
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -14,14 +14,11 @@ fn request(bucket: &str) -> RuleRequest {
 }
 
 async fn post(pair: &Pair, request: &RuleRequest) -> Result<RuleOutcome, String> {
-    crate::harness::post(&pair.path("fra", "admin.sock"), "/rules", request).await
+    socket::post(&pair.path("fra", "admin.sock"), "/rules", request).await
 }
 
 async fn delete(pair: &Pair, name: &str) -> Result<Vec<String>, String> {
-    let path = socket::with_query("/rules", &[("name", name)]);
-    let answer =
-        socket::ask_within(&pair.path("fra", "admin.sock"), Method::DELETE, &path, crate::wait::DEADLINE).await;
-    answer.map_err(|error| format!("{error:?}"))
+    socket::delete(&pair.path("fra", "admin.sock"), &format!("/rules?name={name}")).await
 }
 
 async fn resources(pair: &Pair) -> Vec<ResourceReport> {

@@ -4,12 +4,11 @@ mod leaks;
 pub mod sessions;
 
 use crate::harness::mesh::{ACCESS_KEY, SECRET_KEY, Sites};
-use crate::harness::{Layout, Site};
+use crate::harness::{Layout, Site, socket};
 use crate::mc::Mc;
 use crate::wait;
 use anyhow::ensure;
 use aws_sdk_s3::Client;
-use isthmus_cli::shared::socket;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 use storage_services::account::AccountAnswer;
@@ -19,7 +18,7 @@ use tokio::time::Instant;
 const SECRET: &str = "the secret of a user";
 
 async fn change(site: &Site, request: Json) {
-    let answer = socket::send::<AccountAnswer>(&site.socket(), "/accounts", &request).await;
+    let answer = socket::post::<AccountAnswer>(&site.socket(), "/accounts", &request).await;
     answer.unwrap_or_else(|error| panic!("at {}: {error:?}", site.name));
 }
 
@@ -352,7 +351,7 @@ async fn ten_thousand_keys_are_shared_and_stored() {
     sites.heal();
     until_reads(&both, &["key-7-7", "key-0-0"], false).await;
     for site in both {
-        let answer: AccountAnswer = socket::send(&site.socket(), "/accounts", &"list").await.unwrap();
+        let answer: AccountAnswer = socket::post(&site.socket(), "/accounts", &"list").await.unwrap();
         let list = answer.accounts.unwrap();
         assert_eq!(list.users.iter().map(|user| user.keys.len()).sum::<usize>(), 1 + 10_000 - 5);
     }

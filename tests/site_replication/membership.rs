@@ -197,7 +197,7 @@ async fn an_archive_gets_only_what_both_sites_enable() {
     ams.run(&command_in(&started), 0).await;
     assert_eq!(shared().await, [true, true]);
     fra.until_prints("bucket show media", &["history days     7\n"]).await;
-    let access: Json = isthmus_cli::shared::socket::get(&fra.socket(), "/peer-access").await.unwrap();
+    let access: Json = crate::harness::socket::get(&fra.socket(), "/peer-access").await.unwrap();
     assert!(access[0]["reads_users"] == true && access[0]["provides_users"] == false, "{access}");
     wait::until("the history is bounded", async || has_window().await).await;
     fra.purge("media").await;

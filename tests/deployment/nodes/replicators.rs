@@ -44,8 +44,7 @@ async fn a_second_replicator_continues_a_link_whose_owner_dies_with_the_primary(
     let is_ready = async || get(admin, "/readyz").is_some_and(|(status, _)| status == 200);
     until("the second replicator is ready", &[&standby], is_ready).await;
     let knows_lag = async || {
-        let links: Vec<LagHistory> =
-            isthmus_cli::shared::socket::get(&socket, "/lag-history").await.unwrap_or_default();
+        let links: Vec<LagHistory> = crate::harness::socket::get(&socket, "/lag-history").await.unwrap_or_default();
         links.iter().any(|link| link.lag_seconds.iter().any(Option::is_some))
     };
     until("the second replicator records the lag of the owner's link", &[&standby], knows_lag).await;

@@ -1,9 +1,8 @@
 //! Creates a [`Site`] with the files that `isthmus serve` writes, and sets up and observes its site replication.
 use super::{ACCESS_KEY, SECRET_KEY};
-use crate::harness::{self, Layout, Process, Site, files, free_ports, local};
+use crate::harness::{self, Layout, Process, Site, files, free_ports, local, socket};
 use crate::wait;
 use anyhow::{Context, Result, ensure};
-use isthmus_cli::shared::socket;
 use isthmus_config::setup::{NewSite, documents};
 use isthmus_report::site_replication::{MemberReport, SiteReplicationReport};
 use isthmus_support::certificate;

@@ -2,9 +2,9 @@
 use super::{Stores, contents, create};
 use crate::harness;
 use crate::harness::servers;
+use crate::harness::socket;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::RetryConfig;
-use isthmus_cli::shared::socket;
 use isthmus_report::SiteReport;
 use isthmus_report::migration::Phase;
 use isthmus_support::certificate::spiffe_id;

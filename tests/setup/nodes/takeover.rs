@@ -1,7 +1,7 @@
 //! Tests that no node of a site is special.
 use super::{arrives, four_nodes, peer, prints, put, said, start, succeeds, until};
+use crate::harness::socket;
 use crate::{harness, wait};
-use isthmus_cli::shared::socket;
 use isthmus_report::{LinkReport, SiteReport};
 use std::fs;
 use std::path::Path;

@@ -35,7 +35,8 @@ pub(crate) struct Call<'a, T> {
 
 /// Begins a request for an operation of the route table.
 pub(crate) fn call<T: DeserializeOwned>(site: &Path, operation: api::Operation<T>) -> Call<'_, T> {
-    Call::new(site, operation.method, operation.path)
+    let (method, path) = (operation.method, operation.path.into());
+    Call { site, method, path, json: None, remote: None, timeout: TIMEOUT, response: PhantomData }
 }
 
 /// Returns the site's own endpoint, as far as it is known.
@@ -54,10 +55,6 @@ pub(crate) fn fresh_status(site: &Path) -> Call<'_, SiteReport> {
 }
 
 impl<'a, T: DeserializeOwned> Call<'a, T> {
-    pub fn new(site: &'a Path, method: Method, path: &str) -> Self {
-        Call { site, method, path: path.into(), json: None, remote: None, timeout: TIMEOUT, response: PhantomData }
-    }
-
     /// Sets all query parameters.
     pub fn query(self, query: &[(&str, &str)]) -> Self {
         Call { path: with_query(&self.path, query), ..self }

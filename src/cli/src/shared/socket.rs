@@ -1,12 +1,7 @@
-//! Finds the admin socket of a running process, and sends requests by path. Commands use the typed `client.rs`.
-use super::client::Call;
-pub use hyper::Method;
+//! Finds the admin socket of a running process, and says why a request has failed. `client.rs` sends the requests.
 use isthmus_config::setup::node::REPLICATOR;
 use isthmus_support::exit;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use storage_core::percent;
 
 /// Why a request to the admin socket failed.
@@ -93,37 +88,8 @@ pub fn find(typed: &str) -> Result<PathBuf, String> {
     Ok(running.pop().unwrap_or(own))
 }
 
-/// Sends a request without a body to the admin socket, and waits up to `timeout` for the JSON response.
-///
-/// # Errors
-/// Fails if the request is rejected or times out, or if the process is unreachable.
-pub async fn ask_within<T: DeserializeOwned>(
-    socket: &Path,
-    method: Method,
-    path: &str,
-    timeout: Duration,
-) -> Result<T, Error> {
-    Call::new(socket, method, path).within(timeout).send().await
-}
-
-/// Sends a value as JSON and reads the JSON answer.
-///
-/// # Errors
-/// Fails if the request is rejected or times out, or if the process is unreachable.
-pub async fn send<T: DeserializeOwned>(socket: &Path, path: &str, value: &impl Serialize) -> Result<T, Error> {
-    Call::new(socket, Method::POST, path).json(value).send().await
-}
-
-/// Sends a GET request and parses the JSON response.
-///
-/// # Errors
-/// Fails if the request is rejected or times out, or if the process is unreachable.
-pub async fn get<T: DeserializeOwned>(socket: &Path, path: &str) -> anyhow::Result<T> {
-    Call::new(socket, Method::GET, path).read().await
-}
-
 /// Returns the path with a percent-encoded query string.
-pub fn with_query(path: &str, query: &[(&str, &str)]) -> String {
+pub(crate) fn with_query(path: &str, query: &[(&str, &str)]) -> String {
     let pairs =
         Vec::from_iter(query.iter().map(|(name, value)| format!("{name}={}", percent::encode_component(value))));
     if pairs.is_empty() { path.into() } else { format!("{path}?{}", pairs.join("&")) }
