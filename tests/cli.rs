@@ -7,6 +7,7 @@ use std::process::{Command, Output};
 mod demo;
 mod help;
 mod many_links;
+mod old_site;
 mod progress;
 pub mod screen;
 mod status;

@@ -27,7 +27,8 @@ fn restore(term: &str, last: Value) -> Screen {
             let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
             stream.read_exact(&mut vec![0; length.unwrap_or(0)]).expect("read the request body");
 
-            let Some(answer) = answers.next() else { return };
+            let software = head[0].starts_with("GET /software").then(|| json!({"release": "0.4.0", "peers": {}}));
+            let Some(answer) = software.or_else(|| answers.next()) else { return };
             let body = answer.to_string();
             let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
             stream.get_mut().write_all(response.as_bytes()).expect("write the response");

@@ -179,7 +179,7 @@ async fn cut_over(args: &ChangeArgs) -> Result<u8, socket::Error> {
     submit(args, args.change(DesiredPhase::Cutover)).await
 }
 
-/// Makes the site list the buckets of its old stores. The result is empty if its release cannot.
+/// Makes the site list the buckets of its old stores. The result is empty if the caller may not read them.
 async fn coverage(socket: &Path) -> Result<Vec<Coverage>, socket::Error> {
     match call(socket, api::GET_MIGRATION_COVERAGE).send().await {
         Err(socket::Error::Refused(_)) => Ok(Vec::new()),

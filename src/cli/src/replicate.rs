@@ -12,7 +12,6 @@ use super::RequestArgs;
 use crate::shared::client::{api, call};
 use crate::shared::output::say_files;
 use crate::shared::{output, socket, target};
-use anyhow::anyhow;
 use clap::ArgGroup;
 use isthmus_admin::setup::replication::finish::{BucketReach, history_change, recovery_window_change};
 use isthmus_admin::setup::replication::terms::{Copyable, ReplicationTerms, copyable};
@@ -250,7 +249,7 @@ async fn replicate_bucket(args: &Args, peers: &[SitePeer]) -> Result<u8, socket:
     let reach = match finish.within(TIMEOUT).send().await {
         // A process of an earlier version can still set up a single peer.
         Err(socket::Error::Refused(_)) if peers.len() == 1 && args.history_days().is_none() => BucketReach::default(),
-        reach => reach.map_err(socket::explain_old_site)?,
+        reach => reach?,
     };
     for (peer, done) in &started {
         code = code.max(report(args, peer, done, &reach).await);
@@ -467,7 +466,7 @@ async fn follow(args: &Args, peer: &str, terms: &ReplicationTerms, waits: bool) 
         let query = [("bucket", args.bucket()), ("peer", peer)];
         let state = call(&args.request.socket, api::GET_REPLICATION_SETUP).query(&query).within(TIMEOUT).send().await;
         output::progress("");
-        let state = state.map_err(|error| anyhow!(socket::explain_old_site(error).reason()))?;
+        let state = state.map_err(socket::Error::into_cause)?;
         let (here, there) = state.read_millis();
         since_there = since_there.or(there);
         match state.verdict(terms, (*since_here.get_or_insert(here), since_there)) {

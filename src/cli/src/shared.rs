@@ -10,6 +10,7 @@ mod local_login;
 pub(crate) mod long_list;
 pub mod output;
 pub(crate) mod profiles;
+mod release;
 pub(crate) mod remote;
 pub(crate) mod removal;
 pub(crate) mod resource;

@@ -1,9 +1,9 @@
 //! `isthmus key revoke`: disables a leaked key and those created with it, and asks each peer whether it still accepts any.
 use crate::RequestArgs;
 use crate::shared::client::{api, call};
+use crate::shared::output;
 use crate::shared::remote::Remote;
 use crate::shared::socket::Error;
-use crate::shared::{gaps, output};
 use isthmus_admin::setup::users::leak::{ANSWER_MAX, KeyAcceptance, KeyAtPeer};
 use isthmus_support::exit;
 use isthmus_support::words::shell_word;
@@ -40,7 +40,7 @@ pub(super) async fn run(request: &RequestArgs, leaked: &str) -> Result<u8, Error
 
     let found = match peers {
         Ok(peers) => Findings::of(leaked, &peers),
-        Err(error) => Findings::without_peers(&gaps::why_unanswered(error)),
+        Err(error) => Findings::without_peers(&error.reason()),
     };
     if let Err(unknown_key) = first
         && disabled.is_empty()

@@ -69,7 +69,7 @@ async fn warn_of_missing_writes(request: &RequestArgs, view: &View) {
 fn missing_writes(peer: &Received, view: &View) -> Option<String> {
     let until = match peer.buckets.iter().find(|it| it.bucket == view.bucket) {
         Some(bucket) => bucket.until,
-        // The peer does not list a deleted bucket, and an older release lists none.
+        // The peer does not list a deleted bucket, and a figure that an earlier release has saved lists none.
         None if peer.is_everything || peer.buckets.is_empty() => peer.until,
         None => return None,
     };

@@ -29,9 +29,7 @@ pub(crate) struct FreeArgs {
 }
 
 pub(crate) async fn free(args: &FreeArgs) -> Result<u8, Error> {
-    // An earlier release ignores `written_after`, and would free the originals too. With this age it frees nothing.
-    let days = if args.written_after.is_some() { u32::MAX } else { args.older_than.unwrap_or(0) };
-    let (days, dry_run) = (days.to_string(), (!args.yes).to_string());
+    let (days, dry_run) = (args.older_than.unwrap_or(0).to_string(), (!args.yes).to_string());
     let mut query = vec![("bucket", &*args.bucket), ("older_than_days", &days), ("dry_run", &dry_run)];
 
     // An age must mean the same moment in every step.

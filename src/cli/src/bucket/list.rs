@@ -24,7 +24,7 @@ pub async fn run(request: &RequestArgs) -> u8 {
         return status::unknown(Some(format!("cannot determine the usage of the buckets: {why}")));
     }
 
-    // A store without its replicator, or of an earlier release, gives only the totals.
+    // A store without its replicator gives only the totals.
     let view = call(&request.socket, api::GET_SITES).query(&[("local", "true"), ("space", "true")]).read().await;
     let spaces = view.ok().and_then(|view| view.recoverable.space).unwrap_or_default();
     let by_name = BTreeMap::from_iter(spaces.iter().map(|it| (&it.bucket, it)));

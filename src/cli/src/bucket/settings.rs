@@ -145,8 +145,8 @@ async fn windows(bucket: &Bucket) -> anyhow::Result<Json> {
     let path = format!("{}?bucket={}", isthmus_admin::api::PERMISSIONS, bucket.name);
     let (_, body) = tokio::time::timeout(TIMEOUT, bucket.remote.send(Method::GET, &path, &[], "".into())).await??;
     let facts: Json = serde_json::from_slice(&body)?;
-    let history = facts["bucket"].get("history").context("it needs s3:ListBucket, and this release at the site")?;
-    // An earlier release, or a store without a replicator, knows only the days.
+    let history = facts["bucket"].get("history").context("it needs s3:ListBucket")?;
+    // A store without a replicator knows only the days.
     let days_only = json!({"history_days": history["days"], "history_source": "unknown", "recovery_source": "unknown"});
     Ok(facts["bucket"].get("windows").cloned().unwrap_or(days_only))
 }

@@ -195,7 +195,7 @@ fn bool_parameter(is_on: bool) -> &'static str {
     if is_on { "true" } else { "false" }
 }
 
-/// Returns the parameter for skipped buckets, if there are any. Earlier releases do not know it.
+/// Returns the parameter for skipped buckets, if there are any.
 fn skipped_buckets_parameter(buckets: &str) -> Option<(&str, &str)> {
     (!buckets.is_empty()).then_some(("skip", buckets))
 }

@@ -14,7 +14,6 @@ use isthmus_support::words::shell_word;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_core::clock::SKEW_MAX_MILLIS;
-use storage_core::release::OldRelease;
 use verdict::{Verdict, has_found, judge};
 
 /// The size of the keys in one request. Encoded in its URL, they must fit the limit on headers.
@@ -194,7 +193,8 @@ async fn greet_peers(batches: &[Batch<'_>], greetings: &[RemovalStep]) -> Vec<Re
 
 /// Returns the latest time of all sites, so that nothing that any of them already has counts as written later.
 fn latest_site_time(here: &[RemovalStep], at_peers: &[RemovalStep]) -> Option<u64> {
-    let here = here.first()?.now_millis?;
+    // An erasure always names its time, so that a site which cannot honour it refuses the request.
+    let here = here.first()?.now_millis.unwrap_or_default();
     let latest = at_peers.iter().filter_map(|it| it.now_millis).fold(here, u64::max);
     // Another site's clock can move the beginning of the erasure only by the tolerated skew.
     Some(latest.min(here + SKEW_MAX_MILLIS))
@@ -206,12 +206,7 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
     let mut batches = args.batches()?;
     let mut greetings = Vec::new();
     for batch in &batches {
-        let greeting = batch.greet(None).await?;
-        // Only a release that would leave metadata and tags on the drives does not tell its time.
-        if greeting.now_millis.is_none() {
-            return Err(Error::refused(format!("cannot erase at this site: {}", OldRelease::UNNAMED)));
-        }
-        greetings.push(greeting);
+        greetings.push(batch.greet(None).await?);
     }
     let at_peers = greet_peers(&batches, &greetings).await;
     let is_known = |site: &&String| greetings.iter().chain(&at_peers).any(|it| it.peers.contains_key(*site));

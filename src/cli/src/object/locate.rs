@@ -110,8 +110,7 @@ async fn measure(request: &RequestArgs, name: &str, seconds: u64) -> Result<u8, 
         eprintln!("{headline}");
         return Ok(code);
     }
-    let report =
-        answer.map_err(|error| error.if_unsupported("this site's release cannot measure links; upgrade it"))?;
+    let report = answer?;
     output::data_or(request.output, &report, || {
         let rate = report.sent_bytes_per_second.map_or("an unknown rate".into(), mbit);
         say!("MEASURED  {rate} to {name}\n\n{}", output::table(&FACTS_HEAD, fact_rows(report.network_facts())));

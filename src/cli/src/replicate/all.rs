@@ -42,8 +42,7 @@ struct Printed<'a> {
 
 /// Sends a request that changes the site's SiteReplication resources.
 pub(crate) async fn submit(args: &RequestArgs, request: &SiteRequest) -> Result<SiteOutcome, Error> {
-    let answer = call(&args.socket, api::SET_UP_SITE_REPLICATION).json(request).within(TIMEOUT).send().await;
-    answer.map_err(crate::shared::socket::explain_old_site)
+    call(&args.socket, api::SET_UP_SITE_REPLICATION).json(request).within(TIMEOUT).send().await
 }
 
 /// Returns the options with which a peer agrees to the same as this site.
@@ -249,7 +248,7 @@ pub(super) async fn stop(args: &RequestArgs, peers: &[SitePeer]) -> Result<u8, E
     let names = Vec::from_iter(peers.iter().map(|peer| peer.name.as_str())).join(",");
     let query = Vec::from_iter((!peers.is_empty()).then_some(("peers", names.as_str())));
     let request = call(&args.socket, api::STOP_SITE_REPLICATION).query(&query).within(TIMEOUT);
-    let stopped = request.send().await.map_err(crate::shared::socket::explain_old_site)?;
+    let stopped = request.send().await?;
     output::data_or(args.output, &stopped, || {
         say!(
             "STOPPED  site replication. Buckets and objects stay at every site, and ReplicationRule and BucketClass resources still apply."

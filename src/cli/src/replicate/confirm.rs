@@ -18,7 +18,6 @@ pub(super) async fn objection(
     match fetching::follow(site, peer, bucket, false).await {
         Ok(report) => judge(&report, peer, waited),
         Err(Error::Refused(why)) => {
-            let why = if why.is_empty() { "the running site is an older version".into() } else { why };
             let message = format!("the links have delivered everything, but the objects were not compared: {why}");
             Some((State::Sent, message))
         }

@@ -1,7 +1,7 @@
 //! The typed client for the admin socket and the admin API. `remote.rs` signs the requests that cross the network.
 use super::remote::Remote;
 use super::socket::{Error, with_query};
-use super::target;
+use super::{release, target};
 use anyhow::Context;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -44,12 +44,12 @@ pub(crate) async fn own_endpoint(site: &Path) -> ClientEndpoint {
     call(site, api::GET_ENDPOINTS).query(&[("local", "true")]).read().await.unwrap_or_default().own
 }
 
-/// Asks for a status report with new measurements of all links. An older process returns its last measurements.
+/// Asks for a status report with new measurements of all links.
 pub(crate) fn measured_status(site: &Path) -> Call<'_, SiteReport> {
     call(site, api::GET_STATUS).query(&[("measure", "true")])
 }
 
-/// Asks for a status report for which the store is asked again. An older process ignores the parameter.
+/// Asks for a status report for which the store is asked again.
 pub(crate) fn fresh_status(site: &Path) -> Call<'_, SiteReport> {
     call(site, api::GET_STATUS).query(&[("fresh", "true")])
 }
@@ -75,7 +75,7 @@ impl<'a, T: DeserializeOwned> Call<'a, T> {
 
     /// Sends the request, and tells a refusal from an unknown outcome.
     pub async fn send(mut self) -> Result<T, Error> {
-        let (status, body) = self.exchange().await.map_err(Error::Unknown)?;
+        let (status, body) = self.exchange().await?;
         if status.is_client_error() {
             return Err(Error::refused(String::from_utf8_lossy(&body).trim()));
         }
@@ -84,7 +84,7 @@ impl<'a, T: DeserializeOwned> Call<'a, T> {
 
     /// Like [`Call::send`], but returns the message of a 404 as a result of its own.
     pub async fn send_unless_absent(mut self) -> Result<Result<T, String>, Error> {
-        let (status, body) = self.exchange().await.map_err(Error::Unknown)?;
+        let (status, body) = self.exchange().await?;
         let message = || String::from_utf8_lossy(&body).trim().to_owned();
         match status {
             StatusCode::NOT_FOUND => Ok(Err(message())),
@@ -95,29 +95,40 @@ impl<'a, T: DeserializeOwned> Call<'a, T> {
 
     /// Sends the request, for a caller that treats all failures alike.
     pub async fn read(mut self) -> anyhow::Result<T> {
-        let (status, body) = self.exchange().await?;
+        let (status, body) = self.exchange().await.map_err(Error::into_cause)?;
         self.parse(status, &body)
     }
 
-    /// Like [`Call::read`], but returns the default value if the process is too old to have the route.
+    /// Like [`Call::read`], but returns the default value if the site's release does not have the route yet.
     pub async fn read_if_supported(mut self) -> anyhow::Result<T>
     where
         T: Default,
     {
-        let (status, body) = self.exchange().await?;
+        let (status, body) = self.exchange().await.map_err(Error::into_cause)?;
         if status == StatusCode::NOT_FOUND { Ok(T::default()) } else { self.parse(status, &body) }
     }
 
-    async fn exchange(&mut self) -> anyhow::Result<(StatusCode, Bytes)> {
+    async fn exchange(&mut self) -> Result<(StatusCode, Bytes), Error> {
         let json = self.json.take();
         let answer = async {
-            match target::remote(self.site)?.as_ref().or(self.remote) {
+            if !self.method.is_safe() {
+                Box::pin(release::check(self.site, self.remote.is_some())).await?;
+            }
+            let answer = match target::remote(self.site).map_err(Error::Unknown)?.as_ref().or(self.remote) {
                 Some(remote) => remote.fetch(self.method.clone(), &self.path, json.unwrap_or_default()).await,
                 None => fetch(self.site, self.method.clone(), &self.path, json).await,
-            }
+            };
+            answer.map_err(Error::Unknown)
         };
         let late = |_| anyhow::anyhow!("no response from {} within {}s", self.site.display(), self.timeout.as_secs());
-        tokio::time::timeout(self.timeout, answer).await.map_err(late)?
+        let (status, body) =
+            tokio::time::timeout(self.timeout, answer).await.map_err(late).map_err(Error::Unknown)??;
+
+        // A socket that lacks a route gives no reason.
+        if status.is_client_error() && body.is_empty() {
+            return Ok((status, Bytes::from("the running release lacks this command; upgrade it")));
+        }
+        Ok((status, body))
     }
 
     fn parse(&self, status: StatusCode, body: &[u8]) -> anyhow::Result<T> {
@@ -127,7 +138,7 @@ impl<'a, T: DeserializeOwned> Call<'a, T> {
     }
 }
 
-async fn fetch(
+pub(super) async fn fetch(
     socket: &Path,
     method: Method,
     path: &str,

@@ -22,12 +22,7 @@ pub(crate) const SHARED_KEY: &str =
 pub(crate) async fn ask(request: &RequestArgs, peer: &str) -> Readiness {
     let asking = call(&request.socket, api::GET_FAILOVER_READINESS).query(&[("peer", peer)]);
     let answer = asking.within(readiness::TIMEOUT * 2).send().await;
-    answer.unwrap_or_else(|error| Readiness { unknown: vec![why_unanswered(error)], ..Readiness::default() })
-}
-
-/// Says why the site has not answered a request that earlier releases lack.
-pub(crate) fn why_unanswered(error: Error) -> String {
-    super::socket::explain_old_site(error).reason()
+    answer.unwrap_or_else(|error| Readiness { unknown: vec![error.reason()], ..Readiness::default() })
 }
 
 pub(crate) fn describe(gap: &Gap, peer: &str) -> String {
@@ -86,7 +81,7 @@ pub(crate) async fn verify(request: &RequestArgs, peer: &str) -> Result<u8, Erro
         return Err(Error::refused(format!("peer {peer} not found; run isthmus peer list")));
     }
     let members = call(site, api::GET_SITE_REPLICATION).query(&[("fresh", "true")]).within(readiness::TIMEOUT * 2);
-    let members = members.send().await.map_err(|error| Error::Unknown(anyhow::anyhow!(why_unanswered(error))))?;
+    let members = members.send().await.map_err(|error| Error::Unknown(error.into_cause()))?;
     // Without the list, every account counts towards the verdict.
     let accounts = call(site, api::CHANGE_ACCOUNTS).json(&AccountRequest::List).read().await.ok();
     let accounts = accounts.and_then(|answer| answer.accounts).unwrap_or_default();

@@ -19,11 +19,6 @@ impl Error {
         Error::Refused(format!("{why:#}"))
     }
 
-    /// Gives a reason to a refusal that has none, which is how a socket answers if its release lacks the route.
-    pub(crate) fn if_unsupported(self, why: &str) -> Error {
-        if matches!(&self, Error::Refused(given) if given.is_empty()) { Error::refused(why) } else { self }
-    }
-
     /// Returns the reason without the verdict.
     pub(crate) fn reason(&self) -> String {
         match self {
@@ -32,12 +27,18 @@ impl Error {
         }
     }
 
+    /// Drops the verdict, for a caller that treats all failures alike.
+    pub(crate) fn into_cause(self) -> anyhow::Error {
+        match self {
+            Error::Refused(why) => anyhow::Error::msg(why),
+            Error::Unknown(error) => error,
+        }
+    }
+
     /// Prints the error to standard error and returns the exit code.
     pub fn report(&self) -> u8 {
         match self {
             Error::Refused(why) => {
-                // A socket that lacks a route gives no reason.
-                let why = if why.is_empty() { "the running release lacks this command; upgrade it" } else { why };
                 eprintln!("REFUSED  {}", super::target::hinted(why));
                 exit::USAGE
             }
@@ -93,9 +94,4 @@ pub(crate) fn with_query(path: &str, query: &[(&str, &str)]) -> String {
     let pairs =
         Vec::from_iter(query.iter().map(|(name, value)| format!("{name}={}", percent::encode_component(value))));
     if pairs.is_empty() { path.into() } else { format!("{path}?{}", pairs.join("&")) }
-}
-
-/// Explains the empty refusal of a process that does not know a route.
-pub(crate) fn explain_old_site(error: Error) -> Error {
-    error.if_unsupported("the running site is an older version; restart it with this version of isthmus")
 }

@@ -1,7 +1,7 @@
 //! `isthmus status --all`, and the lines of every status about roles, received data and the data that no link sends.
 use crate::shared::client::{api, call};
 use crate::shared::output::{self, Format};
-use crate::shared::{gaps, long_list, target};
+use crate::shared::{long_list, target};
 use isthmus_report::consistency::{self, Consistency, ReplicaState, WindowState};
 use isthmus_report::failover::GroupReport;
 use isthmus_report::protection::ProtectionReport;
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) async fn ask(site: &Path, query: &[(&str, &str)]) -> SitesReport {
     let query = [query, &[("fresh", "true")]].concat();
     call(site, api::GET_SITES).query(&query).within(TIMEOUT).send().await.unwrap_or_else(|error| {
-        let protection = ProtectionReport { unknown: Some(gaps::why_unanswered(error)), ..ProtectionReport::default() };
+        let protection = ProtectionReport { unknown: Some(error.reason()), ..ProtectionReport::default() };
         SitesReport { protection, ..SitesReport::default() }
     })
 }

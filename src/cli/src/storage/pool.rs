@@ -123,17 +123,11 @@ pub async fn run(verb: &PoolVerb) -> u8 {
 }
 
 async fn list(site: &Path) -> Result<PoolList, Error> {
-    call(site, api::LIST_POOLS).send().await.map_err(explain_unknown_route)
+    call(site, api::LIST_POOLS).send().await
 }
 
 async fn change(site: &Path, operation: api::Operation<PoolList>, id: PoolId) -> Result<PoolList, Error> {
-    let answer = call(site, operation).query(&[("id", &id.to_string())]).within(CHANGE_TIMEOUT).send().await;
-    answer.map_err(explain_unknown_route)
-}
-
-/// Adds a message to the empty refusal with which the admin socket answers an unknown route.
-fn explain_unknown_route(error: Error) -> Error {
-    error.if_unsupported("the running release has no pools; upgrade it")
+    call(site, operation).query(&[("id", &id.to_string())]).within(CHANGE_TIMEOUT).send().await
 }
 
 fn find(list: &PoolList, id: PoolId) -> Option<&PoolReport> {
