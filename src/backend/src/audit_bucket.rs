@@ -18,12 +18,8 @@ impl AuditBucket {
             return Ok(AuditBucket::None);
         }
         let Some(provisioning) = provisioning else { return Ok(AuditBucket::Unknown) };
-        // The description of any bucket names the audit bucket. An earlier release names it only in the list of buckets, which
-        // requires reading all of them.
-        let mut answer = provisioning.provision(ProvisionRequest::Describe { bucket: "audit".into() }).await?;
-        if answer.as_ref().is_some_and(|answer| answer.buckets.is_empty()) {
-            answer = provisioning.provision(ProvisionRequest::List).await?;
-        }
+        // The description of any bucket names the audit bucket.
+        let answer = provisioning.provision(ProvisionRequest::Describe { bucket: "audit".into() }).await?;
         let Some(answer) = answer else { return Ok(AuditBucket::Unknown) };
         let found = answer.reserved.into_iter().find(|(_, purpose)| purpose == AUDIT_PURPOSE);
         Ok(found.map_or(AuditBucket::None, |(name, _)| AuditBucket::Named(name)))

@@ -246,11 +246,7 @@ async fn replicate_bucket(args: &Args, peers: &[SitePeer]) -> Result<u8, socket:
     all::print_window_notes(&args.request, &bucket_notes, args.request.output.is_data());
 
     let finish = call(&args.request.socket, api::FINISH_REPLICATION_SETUP).query(&[("bucket", args.bucket())]);
-    let reach = match finish.within(TIMEOUT).send().await {
-        // A process of an earlier version can still set up a single peer.
-        Err(socket::Error::Refused(_)) if peers.len() == 1 && args.history_days().is_none() => BucketReach::default(),
-        reach => reach?,
-    };
+    let reach = finish.within(TIMEOUT).send().await?;
     for (peer, done) in &started {
         code = code.max(report(args, peer, done, &reach).await);
     }

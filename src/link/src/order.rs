@@ -59,8 +59,8 @@ pub enum Disorder {
     Skipped,
     /// Changes were sent out of order, and the link has not yet caught up with the last of them.
     Settling,
-    /// The local store does not reveal the order of its changes.
-    OlderStore,
+    /// The local store has refused to record the link's order, for example because the bucket is gone.
+    Unrecorded,
 }
 
 /// The oldest change that keeps later ones from being published.

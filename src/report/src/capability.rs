@@ -1,6 +1,4 @@
 //! The features that depend on the kind of a site's store. A store declares them, and its peers learn them when they connect.
-//!
-//! An earlier release declares nothing. It is not known to lack anything, so its peers ask it and report its answer.
 use super::PeerReport;
 
 storage_core::word_enum! {

@@ -16,12 +16,12 @@ word_enum! {
     pub enum ReplicaState {
         Consistent = "consistent",
         Unordered = "unordered, so a commit can arrive before its data",
-        OlderPeer = "unordered; with an older release or an external store at the peer, order costs a round trip per version",
+        OlderPeer = "unordered; with an external store at the peer, order costs a round trip per version",
         ExternalSource = "unordered, because an external store does not reveal the order of its writes",
         Backfill = "not consistent until the existing objects are copied",
         Settling = "not consistent until the link has caught up",
         Resync = "not consistent until the resync ends",
-        OlderStore = "not consistent until the sending site's store is upgraded",
+        OlderStore = "not consistent, because the sending site's store cannot record the order of the bucket's writes",
         Skipped = "not consistent until the skipped versions have arrived",
         #[default]
         #[serde(other)]
@@ -45,6 +45,7 @@ word_enum! {
     pub enum WindowState {
         Recoverable = "has a recovery window too",
         ExternalTarget = "is an S3 target, which has no recovery window",
+        // No supported release is that old. The value stays because the OpenAPI document has it.
         OlderPeer = "runs an earlier release, which cannot say whether it has a recovery window",
         DeletesNotGranted = "has a recovery window, but its grant refuses permanent deletes",
         NoWindowAtPeer = "has no recovery window for the bucket, or no grant",
@@ -117,7 +118,7 @@ impl Consistency {
             text += &format!("{joint} {}", utc(at));
         }
         if self.is_serial {
-            text += "; one version per round trip, because the peer has an older release or an external store";
+            text += "; one version per round trip, because the peer has an external store";
         }
         if let Some(blocker) = &self.blocker {
             let what = match blocker {

@@ -36,7 +36,7 @@ pub struct ContentsReport {
     pub surplus_buckets: Vec<String>,
     /// Why some buckets were not compared or fetched.
     pub errors: Vec<String>,
-    /// Whether the peer's release is too old to be compared.
+    /// Whether the peer does not support the comparison.
     pub is_unsupported: bool,
 }
 

@@ -279,9 +279,7 @@ impl GroupReport {
 
     /// Whether nothing is known that would keep a member from accepting writes as the active site.
     pub fn is_usable(&self, site: &str) -> bool {
-        // The report of an earlier release has only these two lists.
-        let is_listed = self.silent.iter().chain(&self.sick).any(|other| other == site);
-        !is_listed && self.member(site).is_none_or(GroupMember::is_usable)
+        self.member(site).is_none_or(GroupMember::is_usable)
     }
 
     pub fn has_bucket(&self, bucket: &str) -> bool {

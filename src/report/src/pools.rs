@@ -79,7 +79,7 @@ impl StoreReport {
         self.pools.len() > 1 || self.pools.iter().any(|pool| pool.sets.len() > 1)
     }
 
-    /// Returns the pool and the set of a drive, unless the store is too old to report them.
+    /// Returns the pool and the set of a drive, if the report has its pool.
     pub fn place_of(&self, drive: &DriveReport) -> Option<(&PoolReport, &SetReport)> {
         self.pools.iter().find_map(|pool| Some((pool, pool.sets.iter().find(|set| has_drive(set, drive))?)))
     }
@@ -104,7 +104,7 @@ impl StoreReport {
         sets.collect()
     }
 
-    /// Describes a store of an older release. Without its parity, the read quorum is a lower bound of what a read needs.
+    /// Treats the drives of a report without pools as one set. Without its parity, the read quorum is a lower bound of what a read needs.
     fn only_set(&self) -> ErasureSet<'_> {
         let write_quorum = self.write_quorum as usize;
         let needed_to_read = match &self.redundancy {

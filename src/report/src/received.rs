@@ -25,7 +25,7 @@ pub struct Received {
     pub limited_by: Option<String>,
     /// Whether the peer sends all of its buckets here, without filters.
     pub is_everything: bool,
-    /// The buckets that the peer sends here; empty if it runs an older release.
+    /// The buckets that the peer sends here.
     pub buckets: Vec<ReceivedBucket>,
 }
 

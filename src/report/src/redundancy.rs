@@ -62,7 +62,7 @@ pub enum Safety<'a> {
     Lost { versions: u64 },
     /// The number cannot be determined at present.
     Unknown { why: &'a str },
-    /// The store runs an older release that does not compute the number. Only the states of its drives can be judged.
+    /// No report of the store has the number.
     NotReported,
     /// The store is external, and only its own tools know its redundancy.
     External,
@@ -88,7 +88,7 @@ impl fmt::Display for Safety<'_> {
             Safety::External => {
                 write!(f, "the redundancy and usage of an external store are unknown; use its own tools")
             }
-            Safety::NotReported => write!(f, "redundancy is unknown: the store's release does not report it"),
+            Safety::NotReported => write!(f, "redundancy is unknown: the store has not reported it"),
         }
     }
 }
@@ -96,11 +96,9 @@ impl fmt::Display for Safety<'_> {
 impl StoreReport {
     /// Classifies the redundancy of the store.
     pub fn safety(&self) -> Safety<'_> {
-        let is_being_checked = self.drives.iter().filter_map(|drive| drive.healing.as_ref()).any(|h| !h.lacks_data());
         match &self.redundancy {
             _ if self.pools_problem.is_some() => Safety::Unknown { why: "a pool is missing" },
             Some(redundancy) => redundancy.safety(),
-            None if is_being_checked => Safety::Unknown { why: NOT_COMPARED },
             None => Safety::NotReported,
         }
     }

@@ -73,7 +73,7 @@ pub enum MemberState {
     Unreachable,
     /// The SiteReplication, the Site or the Peer is suspended.
     Suspended,
-    /// One of the sites or stores runs an older release.
+    /// The store of one of the sites does not support what they are to share.
     Unsupported,
     /// A store could not take part in the last exchange.
     Failing,

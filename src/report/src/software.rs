@@ -8,6 +8,6 @@ use std::collections::BTreeMap;
 pub struct SoftwareReport {
     /// The release of the replicator that answered.
     pub release: String,
-    /// The release of each isthmus peer, by Peer name; null if the peer is down or runs version 0.1.0.
+    /// The release of each isthmus peer, by Peer name; null if the peer is down.
     pub peers: BTreeMap<String, Option<String>>,
 }

@@ -19,8 +19,8 @@ pub struct Protection {
 /// What a peer has last said about the buckets that rules send to.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Answer {
-    /// The protection of each bucket by its name at the peer, or `None` if the peer's release cannot report it.
-    pub buckets: Option<BTreeMap<String, Protection>>,
+    /// The protection of each bucket by its name at the peer.
+    pub buckets: BTreeMap<String, Protection>,
     /// Whether the peer can publish changes in batches.
     pub publishes: bool,
 }
@@ -89,8 +89,7 @@ fn state(to: &Destination, set: &Resources, answers: &BTreeMap<String, Answer>) 
         return WindowState::ExternalTarget;
     }
     let Some(answer) = answers.get(&to.peer) else { return WindowState::Unknown };
-    let Some(buckets) = &answer.buckets else { return WindowState::OlderPeer };
-    match buckets.get(&to.bucket) {
+    match answer.buckets.get(&to.bucket) {
         None => WindowState::Unknown,
         Some(Protection { has_window: false, .. }) => WindowState::NoWindowAtPeer,
         Some(Protection { accepts_deletes: false, .. }) => WindowState::DeletesNotGranted,
@@ -141,7 +140,7 @@ mod tests {
 
     fn answer(has_window: bool, accepts_deletes: bool) -> Option<Answer> {
         let buckets = [("photos".into(), Protection { has_window, accepts_deletes })].into();
-        Some(Answer { buckets: Some(buckets), publishes: true })
+        Some(Answer { buckets, publishes: true })
     }
 
     /// Returns whether the rule is ordered, whether it sends permanent deletes, and what its link knows.
@@ -164,7 +163,7 @@ mod tests {
             (None, true, true, Unknown),
             (answer(false, true), true, false, NoWindowAtPeer),
             (answer(true, false), true, false, DeletesNotGranted),
-            (Some(Answer { buckets: None, publishes: false }), false, false, OlderPeer),
+            (answer(false, true).map(|it| Answer { publishes: false, ..it }), false, false, NoWindowAtPeer),
         ] {
             let link = LinkWindow { state, withholds_deletes: state != Recoverable };
             let mut snapshot = site(&format!("{TO_AMS}, recoveryWindow: 7d"), "");

@@ -3,7 +3,7 @@
 use super::samples::Samples;
 use isthmus_report::StoreReport;
 
-/// Adds the gauges. An older store reports none of them.
+/// Adds the gauges.
 pub(super) fn add(all: &mut Samples, store: &StoreReport) {
     let Some(redundancy) = &store.redundancy else { return };
     all.set("store_tolerated_drive_failures", &[], redundancy.tolerated_failures.map(i64::from));

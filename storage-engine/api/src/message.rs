@@ -60,12 +60,12 @@ pub enum ApiCall {
     Head { bucket: String },
     /// Returns a version's record, without its data.
     Stat { bucket: String, key: String, id: VersionId },
-    /// Reads a version's data. An encrypted version is refused unless the caller `knows_encryption`.
+    /// Reads a version's data.
     ReadVersion {
         bucket: String,
         key: String,
         id: VersionId,
-        /// Whether the caller supports versions that must be encrypted at every site.
+        /// Always set, because a store of 0.4.0 otherwise refuses an encrypted version.
         knows_encryption: bool,
     },
     /// Reads a byte range of a version.
@@ -74,7 +74,7 @@ pub enum ApiCall {
         key: String,
         id: VersionId,
         range: Range<u64>,
-        /// Whether the caller supports versions that must be encrypted at every site.
+        /// Always set, because a store of 0.4.0 otherwise refuses an encrypted version.
         knows_encryption: bool,
     },
     /// Stores a replica from another site. If `has_body` is set, the object data follows the request.

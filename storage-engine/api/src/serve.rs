@@ -274,13 +274,11 @@ impl ApiServer {
                 Box::pin(objects.replicas.repair_data(&bucket, &key, id, body.rest())).await?;
                 ApiAnswer::Done
             }
-            ApiCall::ReadVersion { bucket, key, id, knows_encryption } => {
-                objects.reader.check_reader(&bucket, &key, id, knows_encryption).await?;
+            ApiCall::ReadVersion { bucket, key, id, .. } => {
                 let (size_bytes, bytes) = objects.reader.version_bytes(&bucket, &key, id).await?;
                 return Ok((ApiAnswer::Bytes { size_bytes }, Payload::Bytes(bytes)));
             }
-            ApiCall::ReadRange { bucket, key, id, range, knows_encryption } => {
-                objects.reader.check_reader(&bucket, &key, id, knows_encryption).await?;
+            ApiCall::ReadRange { bucket, key, id, range, .. } => {
                 let size_bytes = range.end - range.start;
                 let bytes = objects.reader.version_range(&bucket, &key, id, range).await?;
                 return Ok((ApiAnswer::Bytes { size_bytes }, Payload::Bytes(bytes)));

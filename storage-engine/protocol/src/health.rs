@@ -11,8 +11,8 @@ use storage_drive::Healing;
 pub struct StoreHealth {
     /// The drives of all pools that hold data.
     pub drives: Vec<DriveHealth>,
-    /// The write quorum: how many drives must store a write before it is acknowledged. 0 if an older release did not
-    /// report it. Each erasure set has its own, and this is the largest.
+    /// The write quorum: how many drives must store a write before it is acknowledged. Each
+    /// erasure set has its own, and this is the largest.
     pub write_quorum: u32,
     /// The number of writes since startup that were acknowledged although at least one drive did not store their metadata or
     /// shard.
@@ -33,21 +33,21 @@ pub struct StoreHealth {
     pub inventory_troubles: Vec<String>,
     /// The usage of each bucket. Empty if there are no buckets or the usage is unknown.
     pub buckets: Vec<BucketUsage>,
-    /// Why the usage of the buckets could not be determined, if that is so. Older releases do not report it.
+    /// Why the usage of the buckets could not be determined, if that is so.
     pub usage_error: Option<String>,
-    /// The space that deleted data still occupies. `None` if an older release did not report it.
+    /// The space that deleted data still occupies.
     pub dead: Option<DeadBytes>,
-    /// How many more drives may fail. `None` if an older release did not report it.
+    /// How many more drives may fail.
     pub redundancy: Option<Redundancy>,
     /// The state of the nodes, or `None` if the store runs on one machine.
     pub cluster: Option<ClusterReport>,
-    /// All pools that the store has or had. Empty if an older release did not report them.
+    /// All pools that the store has or had.
     pub pools: Vec<PoolReport>,
     /// Why the store refuses all requests, if a pool is missing.
     pub pools_problem: Option<String>,
     /// Why the store cannot apply the pools in its configuration file.
     pub pool_configuration_error: Option<String>,
-    /// When the store will be full. `None` if its space is unknown, or an older release did not report it.
+    /// When the store will be full. `None` if its space is unknown.
     pub forecast: Option<CapacityForecast>,
 }
 

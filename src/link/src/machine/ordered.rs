@@ -52,7 +52,7 @@ impl Machine {
         is_settling || self.disorder().is_some()
     }
 
-    /// Describes a link in commit order. The caller adds [`Disorder::Settling`] and [`Disorder::OlderStore`].
+    /// Describes a link in commit order. The caller adds [`Disorder::Settling`] and [`Disorder::Unrecorded`].
     pub fn order_state(&self) -> Option<OrderState> {
         if !self.settings.commit_order {
             return None;

@@ -37,7 +37,7 @@ pub(super) fn judge(replica: &mut Consistency, link: &LinkReport, rule: &Rule, w
         Some(Disorder::Resync) => ReplicaState::Resync,
         Some(Disorder::Skipped) => ReplicaState::Skipped,
         Some(Disorder::Settling) => ReplicaState::Settling,
-        Some(Disorder::OlderStore) => ReplicaState::OlderStore,
+        Some(Disorder::Unrecorded) => ReplicaState::OlderStore,
     };
     let is_slow = replica.is_behind && link.is_running();
     let blocker = order.blocker.filter(|it| match it.cause {

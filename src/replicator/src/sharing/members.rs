@@ -387,7 +387,7 @@ impl Members {
             // A request that is cancelled or fails may take effect.
             *configured = None;
             let (peers, windows) = (wanted.0.clone(), Windows::clone(&wanted.1));
-            // An older store understands the simpler requests.
+            // An external store understands only the request without windows.
             let request = if windows.is_empty() {
                 Request::Configure { peers }
             } else if windows.named.is_empty() {

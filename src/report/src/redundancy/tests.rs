@@ -65,18 +65,6 @@ fn a_store_that_is_too_full_for_large_objects_is_not_healthy() {
 }
 
 #[test]
-fn an_older_store_is_judged_by_its_drives_and_its_redundancy_is_called_unknown() {
-    let older = |drives| site(StoreReport { redundancy: None, ..store(drives, None) });
-    assert_eq!(
-        headline(&older("....")),
-        "HEALTHY  site fra, 0 links; redundancy is unknown: the store's release does not report it\n\n"
-    );
-    assert_eq!(reasons(&older("?...")), "RedundancyUnknown");
-    assert_eq!(reasons(&older("c...")), "DriveHealing");
-    assert!(headline(&older("xxx.")).contains("the store is unavailable: 1 of 4 drives are online, and 2 are"));
-}
-
-#[test]
 fn a_store_that_has_not_answered_is_not_healthy() {
     let silent = SiteReport { store_unknown: Some("the store did not answer".into()), ..SiteReport::default() };
     assert_eq!(reasons(&silent), "RedundancyUnknown");

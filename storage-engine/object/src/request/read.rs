@@ -257,32 +257,6 @@ impl Reader {
         Ok(opened.read_sent(range))
     }
 
-    /// Checks that a replicator may read this version. An old replicator without encryption support (`knows_encryption`
-    /// is `false`) is refused encrypted versions, because the destination would store them unencrypted.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`]: upgrade the replicator.
-    pub async fn check_reader(
-        &self,
-        bucket: &str,
-        key: &str,
-        id: VersionId,
-        knows_encryption: bool,
-    ) -> Result<(), Error> {
-        if knows_encryption {
-            return Ok(());
-        }
-        let held = self.stat(bucket, key, id).await?;
-        match held.and_then(|version| version.birth).is_some_and(|birth| birth.encryption.is_some()) {
-            true => Err(Error::Unavailable(
-                "the version is encrypted, and this replicator is too old to support encryption; upgrade the \
-                 replicator"
-                    .into(),
-            )),
-            false => Ok(()),
-        }
-    }
-
     /// Returns the size and data of a version for replication. A delete marker has no data.
     ///
     /// # Errors

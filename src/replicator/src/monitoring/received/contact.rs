@@ -4,7 +4,7 @@ use super::figures::Figure;
 use super::progress::Progress;
 use super::sender::{Request, Response};
 use super::stall::Stall;
-use super::table::{Entry, Table};
+use super::table::Entry;
 use super::{Receipts, TOPIC};
 use isthmus_backend::Cursor;
 use isthmus_peer::channel::CallError;
@@ -59,12 +59,12 @@ struct Exchanged {
 }
 
 impl Exchanged {
-    /// Completes the table in a peer's answer, which omits its buckets if they are unchanged or the peer's release is older.
+    /// Completes the table in a peer's answer, which omits its buckets if they are unchanged.
     fn complete(&mut self, progress: &mut Progress) {
-        match progress.digest {
-            None => progress.table = Table::without_buckets(progress.until),
-            digest if digest == self.digest => progress.table.buckets.clone_from(&self.buckets),
-            digest => (self.digest, self.buckets) = (digest, progress.table.buckets.clone()),
+        if self.digest == Some(progress.digest) {
+            progress.table.buckets.clone_from(&self.buckets);
+        } else {
+            (self.digest, self.buckets) = (Some(progress.digest), progress.table.buckets.clone());
         }
     }
 }

@@ -17,13 +17,13 @@ const MEASURING_MILLIS: u64 = 1_000;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Progress {
-    /// The lowest time in `table`, which is all that an older release sends and reads.
+    /// The lowest time in `table`.
     pub until: Option<u64>,
     pub limited_by: Option<String>,
     pub flow: Flow,
     pub table: Table,
-    /// Identifies the buckets of `table`, which a caller that has them does not get again. An older release sends none.
-    pub digest: Option<u64>,
+    /// Identifies the buckets of `table`, which a caller that has them does not get again.
+    pub digest: u64,
 }
 
 impl Progress {
@@ -31,7 +31,7 @@ impl Progress {
     pub fn complete(now: u64) -> Self {
         let flow = Flow { now, until: Some(now), versions: Some(0), ..Flow::default() };
         let table = Table { usual: Some(now), listed_at: Some(now), ..Table::default() };
-        Progress { until: Some(now), limited_by: None, flow, table, digest: None }
+        Progress { until: Some(now), limited_by: None, flow, table, digest: 0 }
     }
 
     fn is_notable(&self, until: Option<u64>) -> bool {
@@ -135,7 +135,7 @@ impl Progress {
         }
         let mut hasher = DefaultHasher::new();
         buckets.hash(&mut hasher);
-        self.digest = Some(hasher.finish());
+        self.digest = hasher.finish();
     }
 }
 

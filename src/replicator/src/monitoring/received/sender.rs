@@ -87,7 +87,7 @@ impl Sender {
             return Response::default();
         }
         let mut progress = self.summary().await.get(&caller.peer).cloned();
-        if let Some(known) = progress.as_mut().filter(|it| it.digest == request.digest) {
+        if let Some(known) = progress.as_mut().filter(|it| Some(it.digest) == request.digest) {
             known.table.buckets.clear();
         }
         // An archive sends nothing, but a source without buckets has no link that would tell it of its loss.

@@ -24,8 +24,8 @@ impl Stall {
     }
 
     /// Judges the answer of a peer that replicates to this site.
-    pub fn of(Progress { until, limited_by, flow, table, digest }: &Progress) -> Option<Stall> {
-        if digest.is_none() || table.listed_at.is_none() {
+    pub fn of(Progress { until, limited_by, flow, table, .. }: &Progress) -> Option<Stall> {
+        if table.listed_at.is_none() {
             // The flow leaves out the changes that wait for an operator.
             return limited_by.as_deref().filter(|_| until.is_none() || *until < flow.until).map(Stall::passing);
         }

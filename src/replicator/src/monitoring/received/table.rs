@@ -47,7 +47,7 @@ impl Cause {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Entry {
-    /// The worst state among the bucket's links. An older release sends none.
+    /// The worst state among the bucket's links.
     pub state: ReplicaState,
     /// Whether all these links stage their changes, so that any other change is out of order.
     pub is_staged: bool,
@@ -77,7 +77,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// Returns the table for the single time that an older release has sent or saved.
+    /// Returns the table for the single time that an earlier release has saved.
     pub fn without_buckets(until: Option<u64>) -> Table {
         Table { listed_at: until, ..Table::default() }
     }

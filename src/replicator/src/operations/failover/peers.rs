@@ -5,7 +5,7 @@ use super::obstacles::{self, Obstacle};
 use crate::error::AdminError;
 use futures::future::join_all;
 use isthmus_peer::channel::{CallError, SiteChannel};
-use isthmus_report::failover::{GroupState, Line, SwitchRequest};
+use isthmus_report::failover::{Line, SwitchRequest};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -76,12 +76,6 @@ impl Reply {
     pub fn with_obstacle(self, obstacle: Option<Obstacle>) -> Self {
         Reply { obstacle_text: obstacle.as_ref().map(Obstacle::to_string), obstacle, ..self }
     }
-
-    /// Returns the site's status. An earlier release only says whether it is sick, which a forced failover remedies.
-    fn status(&self) -> Status {
-        let obstacle = self.status.obstacle.or(self.is_sick.then_some(GroupState::ReadOnly));
-        Status { obstacle, ..self.status.clone() }
-    }
 }
 
 /// The other members of a site's groups.
@@ -140,7 +134,7 @@ impl Peers {
             }
         };
 
-        self.groups.note_answer(name, site, reply.status());
+        self.groups.note_answer(name, site, reply.status.clone());
         reply.obstacle = reply.obstacle.map(Obstacle::shortened);
         let own = self.groups.hear(name, site, reply.state.clone()).await?;
         self.groups.hear_incidents(name, &reply.incidents).await;

@@ -296,7 +296,7 @@ impl RunningLink<'_> {
     fn order_state(&self) -> Option<OrderState> {
         let state = self.link.order_state()?;
         let disorder = if self.order.exact == Exact::Never {
-            Some(Disorder::OlderStore)
+            Some(Disorder::Unrecorded)
         } else if self.awaits_resync() {
             Some(Disorder::Resync)
         } else {

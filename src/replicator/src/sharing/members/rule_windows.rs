@@ -47,7 +47,6 @@ fn describe(rule: &Rule, peer: &str, link: LinkWindow, days: Option<u32>) -> Pee
         WindowState::DeletesNotGranted => {
             Some(format!("set versionDeletes: Enabled in the inbound entry for {to} in the Peer resource at {peer}"))
         }
-        WindowState::OlderPeer => Some(format!("upgrade {peer}")),
         WindowState::ExternalTarget => Some("give it a rule of its own, or enable replicate.versionDeletes".into()),
         _ => None,
     };

@@ -62,16 +62,15 @@ impl PeerWindows {
     /// Asks once, and returns the pause before the next request.
     async fn ask(&self, peer: &str, buckets: &BTreeSet<String>) -> Duration {
         let answers = &self.members.rule_windows.answers;
-        let last = answers.lock().get(peer).and_then(|answer| answer.buckets.clone()).unwrap_or_default();
+        let last = answers.lock().get(peer).map(|answer| answer.buckets.clone()).unwrap_or_default();
         let request = Request { buckets: buckets.iter().map(|name| (name.clone(), last.get(name).copied())).collect() };
 
-        let (buckets, pause) = match self.channel.call::<_, Protections>(peer, TOPIC, &request, CALL_MAX).await {
+        let buckets = match self.channel.call::<_, Protections>(peer, TOPIC, &request, CALL_MAX).await {
             Ok(mut answered) => {
                 // A missing entry would keep the link's deletes waiting.
                 let entries = buckets.iter().map(|name| (name.clone(), answered.remove(name).unwrap_or_default()));
-                (Some(entries.collect()), PAUSE)
+                entries.collect()
             }
-            Err(CallError::Unsupported) => (None, RETRY_PAUSE),
             Err(error @ CallError::Unreachable(_)) => {
                 worker::postpone(error.to_string());
                 return PAUSE;
@@ -88,7 +87,7 @@ impl PeerWindows {
         if has_changed {
             self.members.acceptances.notify_one();
         }
-        pause
+        PAUSE
     }
 
     async fn answer(self: Arc<Self>, caller: Caller, request: Request) -> Result<Protections, CallError> {

@@ -87,7 +87,7 @@ pub struct LifecycleQuestion {
 pub struct LifecycleAnswer {
     pub state: LifecycleState,
     pub forecast: Forecast,
-    /// Whether the proposed rules were set. Older stores ignore the request to set them.
+    /// Whether the proposed rules were set.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_set: bool,
 }

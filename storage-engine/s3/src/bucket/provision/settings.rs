@@ -154,7 +154,7 @@ pub struct Fingerprint {
 #[serde(rename_all = "snake_case")]
 pub enum ProvisionRequest {
     /// Reads the settings of a bucket, returned in [`ProvisionAnswer::settings`]. The answer also repeats the name in
-    /// `buckets`, and has the audit bucket in `reserved`. Earlier releases leave both empty.
+    /// `buckets`, and has the audit bucket in `reserved`.
     Describe { bucket: String },
     /// Lists the buckets, returned in [`ProvisionAnswer::buckets`] and [`ProvisionAnswer::reserved`].
     List,
