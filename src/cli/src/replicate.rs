@@ -15,11 +15,10 @@ use crate::shared::{output, socket, target};
 use clap::ArgGroup;
 use isthmus_admin::setup::replication::finish::{BucketReach, history_change, recovery_window_change};
 use isthmus_admin::setup::replication::terms::{Copyable, ReplicationTerms, copyable};
-use isthmus_admin::setup::replication::verdict::{ReadBack, Verdict, remedy_of};
+use isthmus_admin::setup::replication::verdict::{ReadBack, Verdict};
 use isthmus_admin::setup::requests::Replicated;
 use isthmus_admin::setup::site_replication::SiteRequest;
 use isthmus_report::resources::RuleRequest;
-use isthmus_report::verdict::Remedy;
 use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
 use isthmus_support::exit;
 use options::{NEEDS_BUCKET, SiteOptions, Window, ordering_value};
@@ -424,11 +423,13 @@ fn summary(args: &Args, target: &SitePeer, done: &Replicated, verdict: Verdict) 
             let remedy = "Change that setting to replicate the whole bucket";
             (State::Partial, exit::DEGRADED, format!("only part of bucket {bucket} is replicated: {limits}. {remedy}"))
         }
-        Verdict::Copying { .. } | Verdict::Blocked(_) if args.no_wait => (State::Started, exit::OK, NOT_AWAITED.into()),
+        Verdict::Copying { .. } | Verdict::Blocked(_) | Verdict::NeedsAction(_) if args.no_wait => {
+            (State::Started, exit::OK, NOT_AWAITED.into())
+        }
         Verdict::Copying { versions, .. } => {
             (State::Held, exit::DEGRADED, format!("{versions} versions are still waiting to replicate"))
         }
-        Verdict::Blocked(why) | Verdict::Parked(why) => {
+        Verdict::Blocked(why) | Verdict::NeedsAction(why) | Verdict::Parked(why) => {
             (State::Held, exit::DEGRADED, format!("{why}; replication resumes automatically once that is fixed"))
         }
         Verdict::Replicated => {
@@ -471,8 +472,7 @@ async fn follow(args: &Args, peer: &str, terms: &ReplicationTerms, waits: bool) 
                 let size = output::bytes(bytes);
                 output::progress(&format!("{versions} versions left, {size} (Ctrl-C does not stop replication)"));
             }
-            Verdict::Blocked(why)
-                if waits && remedy_of(&why) == Remedy::Waiting && unblocked_at.elapsed() < BLOCKED_MAX => {}
+            Verdict::Blocked(_) if waits && unblocked_at.elapsed() < BLOCKED_MAX => {}
             verdict => return Ok((verdict, state)),
         }
         tokio::time::sleep(INTERVAL).await;

@@ -6,31 +6,36 @@ use super::state::{Consent, EndedSwitch, FailoverTerm, Group, Outage, Role, Swit
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The beginning of an obstacle that no waiting can remove. As the `waits_for` of [`Event::Votes`], it undoes the switch at once.
+/// The beginning of the message of an obstacle that no waiting can remove. It is part of the peer protocol and the private API.
 pub const NEEDS_ACTION: &str = "manual action is needed";
 
-/// What removes an obstacle. The messages between sites, and to the store, carry it as the beginning of a text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// An obstacle to a switch or to replication, by what removes it. Each variant holds the whole message for the user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
 pub enum Remedy {
-    Waiting,
-    ManualAction,
+    Waiting(String),
+    /// The message must begin with [`NEEDS_ACTION`], because only the message is sent. In [`Event::Votes`], this undoes the
+    /// switch at once.
+    ManualAction(String),
 }
 
 impl Remedy {
-    /// Returns the text for an obstacle with this remedy.
-    pub fn mark(self, obstacle: &str) -> String {
-        match self {
-            Remedy::Waiting => obstacle.to_owned(),
-            Remedy::ManualAction => format!("{NEEDS_ACTION}: {obstacle}"),
-        }
+    /// Returns the remedy for an obstacle that no waiting can remove.
+    pub fn manual_action(obstacle: &str) -> Remedy {
+        Remedy::ManualAction(format!("{NEEDS_ACTION}: {obstacle}"))
     }
+}
 
-    /// Splits a text into its remedy and the rest.
-    pub fn read(text: &str) -> (Remedy, &str) {
-        match text.strip_prefix(NEEDS_ACTION) {
-            Some(rest) => (Remedy::ManualAction, rest.trim_start_matches([':', ' '])),
-            None => (Remedy::Waiting, text),
-        }
+impl From<String> for Remedy {
+    fn from(message: String) -> Self {
+        if message.starts_with(NEEDS_ACTION) { Remedy::ManualAction(message) } else { Remedy::Waiting(message) }
+    }
+}
+
+impl From<Remedy> for String {
+    fn from(remedy: Remedy) -> Self {
+        let (Remedy::Waiting(message) | Remedy::ManualAction(message)) = remedy;
+        message
     }
 }
 
@@ -63,7 +68,7 @@ pub enum Event {
     /// Begins a planned switch that this site coordinates.
     Start(Plan),
     /// These sites are ready for the next step of the switch that each of them names.
-    Votes { ready: BTreeMap<String, Switch>, waits_for: Option<String> },
+    Votes { ready: BTreeMap<String, Switch>, waits_for: Option<Remedy> },
     /// Activates this site, or with `is_shared` all sites, without the `lost` ones.
     Force { lost: BTreeMap<String, Option<u64>>, is_shared: bool, feed_end: Option<String> },
     /// This site decides the conditional writes in this term.
@@ -326,13 +331,11 @@ impl Group {
     }
 
     /// Fences after the first unanimous vote, and commits after the second.
-    fn count_votes(&mut self, ready: &BTreeMap<String, Switch>, waits_for: Option<String>, now: u64) {
+    fn count_votes(&mut self, ready: &BTreeMap<String, Switch>, waits_for: Option<Remedy>, now: u64) {
         let Some(switch) = self.own_switch().cloned() else { return };
         match waits_for {
-            Some(obstacle) if Remedy::read(&obstacle).0 == Remedy::ManualAction => {
-                return self.undo_switch(obstacle, now);
-            }
-            waits_for => self.waits_for = waits_for,
+            Some(Remedy::ManualAction(obstacle)) => return self.undo_switch(obstacle, now),
+            waits_for => self.waits_for = waits_for.map(String::from),
         }
 
         // A vote names the switch with its step, so one from before the fence does not count for the commit.
@@ -422,5 +425,23 @@ impl Group {
             Outcome::Undone(reason) => Some(reason),
         };
         self.ended = Some(EndedSwitch { id, to, at, undone });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_remedy_has_its_released_text() {
+        let at_peer = "manual action is needed at fra, where it is braked";
+        for (remedy, text) in [
+            (Remedy::manual_action("it is braked"), "manual action is needed: it is braked"),
+            (Remedy::ManualAction(at_peer.into()), at_peer),
+            (Remedy::Waiting("at fra, it has a backlog".into()), "at fra, it has a backlog"),
+        ] {
+            assert_eq!(serde_json::to_value(&remedy).unwrap(), text);
+            assert_eq!(serde_json::from_value::<Remedy>(text.into()).unwrap(), remedy);
+        }
     }
 }

@@ -63,7 +63,7 @@ pub enum LinkState {
     /// The peer rejected some versions, which are parked until an operator retries them.
     Parked,
     /// The link cannot send, for this reason.
-    Blocked(String),
+    Blocked(#[schemars(with = "String")] Remedy),
 }
 
 /// The result of asking the peer for the state of a bucket's replication there.
@@ -183,14 +183,15 @@ fn link_state(link: &LinkReport) -> LinkState {
     if link.parked_versions > 0 {
         LinkState::Parked
     } else if let Some(condition) = link.conditions.iter().find(is_blocking) {
-        LinkState::Blocked(condition.message.clone())
+        LinkState::Blocked(Remedy::Waiting(condition.message.clone()))
     } else if link.is_standby() {
-        LinkState::Blocked("another replicator process owns the link; run `isthmus status` against that process".into())
+        let why = "another replicator process owns the link; run `isthmus status` against that process";
+        LinkState::Blocked(Remedy::Waiting(why.into()))
     } else if let Some(why) = awaits_operator(link) {
-        LinkState::Blocked(Remedy::ManualAction.mark(&why))
+        LinkState::Blocked(Remedy::manual_action(&why))
     } else if matches!(link.state(), PeerDown | Suspended | Blocked | Braked) {
         let state = if link.state() == PeerDown { State::Unreachable } else { State::Blocked };
-        LinkState::Blocked(format!("the link is {state}: isthmus peer explain {}", link.peer))
+        LinkState::Blocked(Remedy::Waiting(format!("the link is {state}: isthmus peer explain {}", link.peer)))
     } else if link.state() == Live && link.backlog_versions == Some(0) && link.existing_unread == Some(0) {
         LinkState::Drained { at_millis: link.measured_at }
     } else {

@@ -1,7 +1,7 @@
 //! Decides the result that `isthmus replicate` reports, from the replication state of both sites. It performs no I/O.
 use super::side::{LinkState, Remote, Side};
 use super::terms::{Copyable, ReplicationTerms};
-use isthmus_report::verdict::{Remedy, at_site};
+use isthmus_report::verdict::{NEEDS_ACTION, Remedy, at_site};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -28,14 +28,10 @@ pub enum Verdict {
     /// A rule, write permission or link is missing, or a link cannot send. This may be temporary, for example while a
     /// link starts.
     Blocked(String),
+    /// Replication is suspended, or a link sends nothing until an operator acts.
+    NeedsAction(String),
     /// Versions were refused and stay parked until an operator acts.
     Parked(String),
-}
-
-/// Reads what removes the obstacle of a [`Verdict::Blocked`] from its text, which may begin with the peer's name.
-pub fn remedy_of(obstacle: &str) -> Remedy {
-    let at_peer = obstacle.strip_prefix("at ").and_then(|rest| rest.split_once(", "));
-    Remedy::read(at_peer.map_or(obstacle, |(_, obstacle)| obstacle)).0
 }
 
 /// How a setting at the peer compares with the one at this site.
@@ -88,9 +84,7 @@ impl ReadBack {
             return Verdict::Partial(limits);
         }
         if self.here.is_suspended {
-            return Verdict::Blocked(
-                Remedy::ManualAction.mark(&format!("replication with {peer} is suspended at this site")),
-            );
+            return Verdict::NeedsAction(format!("{NEEDS_ACTION}: replication with {peer} is suspended at this site"));
         }
         if !self.here.fulfils(terms) {
             return Verdict::Blocked(
@@ -103,9 +97,9 @@ impl ReadBack {
             Remote::Older => return Verdict::Blocked(format!("{peer} must be upgraded")),
             Remote::Unreachable(why) => return Verdict::Blocked(why.clone()),
             Remote::Shared(there) if there.is_suspended => {
-                return Verdict::Blocked(
-                    Remedy::ManualAction.mark(&format!("replication with this site is suspended at {peer}")),
-                );
+                return Verdict::NeedsAction(format!(
+                    "{NEEDS_ACTION}: replication with this site is suspended at {peer}"
+                ));
             }
             Remote::Shared(there) if there.fulfils(&terms.mirrored()) => {
                 let theirs = there.rules.iter().filter(|_| terms.receive);
@@ -119,6 +113,8 @@ impl ReadBack {
         }
         let mut backlog = None;
         for (rule, since, at) in links {
+            let located =
+                |why: &str| if at.is_empty() { why.to_owned() } else { format!("{at}{}", at_site(why, peer)) };
             let (versions, bytes) = match &rule.link {
                 LinkState::Drained { at_millis } if since.is_some_and(|since| *at_millis >= since) => continue,
                 LinkState::Drained { .. } => (0, 0),
@@ -126,8 +122,8 @@ impl ReadBack {
                 LinkState::Absent => {
                     return Verdict::Blocked(format!("{at}rule {} has not started replicating yet", rule.name));
                 }
-                LinkState::Blocked(why) if at.is_empty() => return Verdict::Blocked(why.clone()),
-                LinkState::Blocked(why) => return Verdict::Blocked(format!("{at}{}", at_site(why, peer))),
+                LinkState::Blocked(Remedy::Waiting(why)) => return Verdict::Blocked(located(why)),
+                LinkState::Blocked(Remedy::ManualAction(why)) => return Verdict::NeedsAction(located(why)),
                 LinkState::Parked => {
                     return Verdict::Parked(format!(
                         "{at}some versions were refused and are parked; list them with `isthmus rule backlog --parked`"
@@ -300,8 +296,10 @@ mod tests {
     #[test]
     fn an_obstacle_keeps_its_remedy_at_either_site() {
         let braked = "manual action is needed: the link of logs to ams is braked";
-        assert_eq!(remedy_of(braked), Remedy::ManualAction);
-        assert_eq!(remedy_of(&format!("at ams, {braked}")), Remedy::ManualAction);
-        assert_eq!(remedy_of("at ams, rule logs has not started replicating yet"), Remedy::Waiting);
+        let mut held = complete();
+        held.rules[0].link = serde_json::from_value(serde_json::json!({ "blocked": braked })).unwrap();
+        let verdict = |here, there| read(here, Remote::Shared(Box::new(there))).verdict(&both_ways(), SINCE);
+        assert_eq!(verdict(held.clone(), complete()), Verdict::NeedsAction(braked.into()));
+        assert_eq!(verdict(complete(), held), Verdict::NeedsAction(format!("at ams, {braked}")));
     }
 }

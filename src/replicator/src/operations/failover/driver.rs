@@ -15,7 +15,7 @@ use isthmus_rule::site_replication::Member;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage_core::worker::Worker;
-use storage_object::site_roles::{Event, Group, Switch};
+use storage_object::site_roles::{Event, Group, Remedy, Switch};
 use tokio::time::{Instant, sleep};
 
 /// The pause between two looks at the store, and between two exchanges with a peer.
@@ -39,7 +39,7 @@ impl NoVote {
         matches!(self, NoVote::NotReady(obstacle) if obstacle.is_lasting)
     }
 
-    /// Returns the text for the group's state. That of a lasting obstacle undoes the switch.
+    /// Returns the text for the group's state. That of a hopeless obstacle asks for manual action.
     fn describe(self, site: &str, is_hopeless: bool) -> String {
         match self {
             NoVote::NotReady(obstacle) => obstacle.lasting_if(is_hopeless).at(site),
@@ -235,10 +235,10 @@ impl Failover {
             match vote {
                 Ok(voted) => _ = ready.insert(site.clone(), voted),
                 Err(why) if why.is_lasting() && self.has_lasting_obstacle(name, own, switch, site).await => {
-                    waits_for = Some(why.describe(site, true));
+                    waits_for = Some(Remedy::ManualAction(why.describe(site, true)));
                     break;
                 }
-                Err(why) => _ = waits_for.get_or_insert(why.describe(site, false)),
+                Err(why) => _ = waits_for.get_or_insert(Remedy::Waiting(why.describe(site, false))),
             }
         }
         self.groups.step(name, Event::Votes { ready, waits_for }).await.map(drop)

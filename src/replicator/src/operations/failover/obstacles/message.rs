@@ -1,5 +1,5 @@
 //! Why a site is not ready for a switch, in parts that the coordinator can address to that site. Pure.
-use isthmus_report::verdict::{NEEDS_ACTION, Remedy, at_site};
+use isthmus_report::verdict::{NEEDS_ACTION, at_site};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -68,8 +68,10 @@ impl Obstacle {
 
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let remedy = if self.is_lasting { Remedy::ManualAction } else { Remedy::Waiting };
-        f.write_str(&remedy.mark(&self.what))?;
+        if self.is_lasting {
+            write!(f, "{NEEDS_ACTION}: ")?;
+        }
+        f.write_str(&self.what)?;
         if let Some(command) = &self.see {
             write!(f, "; see `{command}` there")?;
         }
