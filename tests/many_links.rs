@@ -2,7 +2,6 @@
 use crate::wait::{eventually, within};
 use anyhow::{Context, ensure};
 use isthmus_backend::bundled::BundledStore;
-use isthmus_journal::memory::MemoryJournal;
 use isthmus_journal::{Journal, postgres};
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
@@ -13,6 +12,7 @@ use std::time::Duration;
 use storage_core::clock::{Clock, SystemClock};
 use storage_drive::memory::MemoryDrive;
 use storage_object::{DocumentKind, NewObject, Objects, Versioning};
+use test_journal::MemoryJournal;
 use test_support::pair::{self, Folder, body, document};
 use test_support::postgres::Server;
 use tokio::net::TcpListener;

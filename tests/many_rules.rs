@@ -1,7 +1,6 @@
 //! Tests bucket patterns and large rules directories through the library, without starting a site.
 use crate::wait;
 use isthmus_journal::Journal;
-use isthmus_journal::memory::MemoryJournal;
 use isthmus_replicator::state::accepted_documents::{AcceptedDocuments, load as restore};
 use isthmus_rule::allow::{Facts, Refusal, may};
 use isthmus_rule::doc::Doc;
@@ -13,6 +12,7 @@ use isthmus_rule::{FarDoc, GRANTS_MAX, RULES_MAX, Resources};
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::path::Path;
+use test_journal::MemoryJournal;
 use test_support::api_server::specs;
 use tokio_util::sync::CancellationToken;
 

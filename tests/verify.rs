@@ -11,7 +11,6 @@ use isthmus_backend::{
     Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, ObjectOperations, Store, Stretch,
 };
 use isthmus_journal::Journal;
-use isthmus_journal::memory::MemoryJournal;
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::{LinkReport, LinkVerify, VerifyReport};
@@ -26,6 +25,7 @@ use storage_drive::memory::{MemoryBay, MemoryDrive};
 use storage_model::version::guard::{Retention, RetentionMode};
 use storage_model::version::{Origin, Version, VersionId};
 use storage_object::{Conditions, Healer, NewObject, Objects, Versioning};
+use test_journal::MemoryJournal;
 use test_support::pair;
 use test_support::pair::{Folder, body, document, objects_over};
 use tokio::net::TcpListener;

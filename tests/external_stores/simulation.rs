@@ -12,12 +12,12 @@ use isthmus_backend::external::events::EventSettings;
 use isthmus_backend::external::{Depth, ExternalStore, Purpose, Settings};
 use isthmus_backend::s3::rest::Rest;
 use isthmus_backend::{Applied, Cursor};
-use isthmus_journal::memory::MemoryJournal;
 use isthmus_link::to_send;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage_core::clock::{Clock, ManualClock};
 use storage_model::version::{Origin, VersionId};
+use test_journal::MemoryJournal;
 
 const KINDS: [Kind; 4] = [Kind::Aws, Kind::CephPlain, Kind::CephSystem, Kind::Minio];
 const KEYS: [&str; 2] = ["a", "b"];

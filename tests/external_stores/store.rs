@@ -11,7 +11,6 @@ use isthmus_backend::external::{Depth, ExternalStore, Purpose, Settings};
 use isthmus_backend::s3::rest::Rest;
 use isthmus_backend::{Applied, Error, ProvisionRequest};
 use isthmus_backend::{ObjectOperations, Provisioning, Store};
-use isthmus_journal::memory::MemoryJournal;
 use std::assert_matches;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -23,6 +22,7 @@ use storage_model::version::{
 };
 use storage_object::site_roles::{Consent, Event, Request};
 use storage_s3::provision::settings::{BucketChange, BucketSettings, RetentionSetting};
+use test_journal::MemoryJournal;
 
 const PART_BYTES: usize = 5 << 20;
 

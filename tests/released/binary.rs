@@ -8,13 +8,8 @@ use crate::harness::ISTHMUS;
 use std::process::Command;
 
 /// The modules that only tests and other programs may use.
-const LEFT_OUT: [&str; 5] = [
-    "isthmus_journal::catalog::memory::",
-    "isthmus_journal::memory::",
-    "test_doubles::",
-    "isthmus_telemetry::dashboard::",
-    "storage_drive::memory::",
-];
+const LEFT_OUT: [&str; 4] =
+    ["test_journal::", "test_doubles::", "isthmus_telemetry::dashboard::", "storage_drive::memory::"];
 
 #[test]
 #[ignore = "slow"]

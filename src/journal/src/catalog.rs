@@ -2,11 +2,7 @@
 //!
 //! Rows change by compare-and-swap. The commits of one catalog are serialized, so change feed positions become visible in
 //! order and a reader never skips one.
-#[cfg(any(test, feature = "fixtures"))]
-pub(super) mod memory;
 pub(super) mod sql;
-#[cfg(test)]
-pub(super) mod tests;
 
 use super::Error;
 use async_trait::async_trait;
@@ -122,7 +118,7 @@ pub trait Catalogs: Send + Sync {
 }
 
 /// Applies changes to `rows`, which holds at least the rows in their scopes. Others have the leases on the keys in `leased`.
-fn apply(
+pub fn apply(
     rows: &mut RowMap,
     counters: &mut Counters,
     leased: &BTreeSet<Vec<u8>>,

@@ -10,8 +10,6 @@ mod brake;
 pub mod catalog;
 mod columns;
 mod id_map;
-#[cfg(any(test, feature = "fixtures"))]
-pub mod memory;
 mod pool_queue;
 pub mod postgres;
 pub mod reach;
@@ -116,7 +114,10 @@ pub const EPOCH_MAX: u64 = i64::MAX as u64;
 pub const CONFLICTS_MAX: usize = 1000;
 
 /// The epoch of the next owner: higher than the last one, and at least what a peer has seen.
-fn next_epoch(current: u64, at_least: u64) -> Result<u64, Error> {
+///
+/// # Errors
+/// [`Error::EpochTooHigh`] if it would exceed [`EPOCH_MAX`].
+pub fn next_epoch(current: u64, at_least: u64) -> Result<u64, Error> {
     let epoch = current.saturating_add(1).max(at_least);
     if epoch > EPOCH_MAX { Err(Error::EpochTooHigh { epoch }) } else { Ok(epoch) }
 }

@@ -46,11 +46,6 @@ impl From<sqlx::Error> for Error {
     }
 }
 
-/// The tables whose size grows with use.
-#[cfg(any(test, feature = "fixtures"))]
-pub const GROWING_TABLES: [&str; 8] =
-    ["checkpoint", "link_row", "version_map", "upload", "inbound_epoch", "conflict", "accepted_spec", "verb_state"];
-
 /// A query that returns the name and row count of each table whose size grows with use.
 pub const COUNT: &str = "SELECT 'checkpoint' AS kept, count(*) AS n FROM checkpoint
     UNION ALL SELECT 'link_row', count(*) FROM link_row

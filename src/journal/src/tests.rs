@@ -1,6 +1,4 @@
 //! Tests what all journal backends have in common.
-pub(crate) mod conformance;
-
 use super::*;
 use std::assert_matches;
 

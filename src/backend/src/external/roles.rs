@@ -56,7 +56,7 @@ mod tests {
     async fn the_golden_group_is_read() {
         let golden = r#"{"group":"{\"site\":\"fra\",\"term\":{\"number\":3,\"active\":\"ams\"}}",
             "local":"{\"confirms_start\":true,\"owing\":[\"ams\"],\"accepted_loss\":2,\"skipped\":[4,[\"logs\"]]}"}"#;
-        let journal = Arc::new(isthmus_journal::memory::MemoryJournal::default());
+        let journal = Arc::new(test_journal::MemoryJournal::default());
         journal.set_verb_state("failover-group/all", Some(golden)).await.unwrap();
         let storage =
             InJournal { journal, origin: Origin::new("fra"), clock: Arc::new(SystemClock), lease: Default::default() };

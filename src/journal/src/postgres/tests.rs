@@ -1,4 +1,4 @@
-//! Tests the PostgreSQL journal against a real server: the conformance suite, crash recovery and error messages.
+//! Tests the PostgreSQL journal against a real server: crash recovery and error messages.
 use super::*;
 use std::assert_matches;
 use std::sync::Arc;
@@ -18,28 +18,6 @@ fn link() -> LinkId {
 }
 
 const TERMS: ClaimRequest = ClaimRequest { at_least: 0, lease: Duration::from_mins(10), patience: Duration::ZERO };
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
-async fn postgres_journal_conforms() {
-    // The server's default is unsafe on purpose: the journal must ask for what it needs.
-    let server = server(&["synchronous_commit=off"]).await;
-    let settings = settings(server.url_file());
-    let open = async || Arc::new(PostgresJournal::open(settings.clone()).await.unwrap()) as Arc<dyn Journal>;
-    crate::tests::conformance::run(open).await;
-    crate::tests::conformance::run_shared(open).await;
-    a_former_holder_saves_no_state(&*open().await).await;
-}
-
-async fn a_former_holder_saves_no_state(j: &dyn Journal) {
-    let new = crate::catalog::CatalogInfo { id: 90, store: "site".into(), bucket: "led".into(), created_millis: 7 };
-    let id = j.catalogs().create(&new).await.unwrap().id;
-    assert!(j.catalogs().lease(id, "leader", "old", Duration::ZERO).await.unwrap());
-    assert!(j.catalogs().lease(id, "leader", "new", TERMS.lease).await.unwrap());
-    assert!(j.set_leased_state((id, "leader", "new"), "role", Some("standby")).await.unwrap());
-    assert!(!j.set_leased_state((id, "leader", "old"), "role", Some("active")).await.unwrap());
-    assert!(j.verb_states().await.unwrap().contains(&("role".into(), "standby".into())));
-}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
@@ -156,17 +134,6 @@ async fn a_renewal_overtakes_waiting_calls() {
     tokio::spawn(async move { journal.renew("me", 0, &[], TERMS.lease).await }).await.unwrap().unwrap();
     let finished = calls.iter().filter(|call| call.is_finished()).count();
     assert!(finished < 40, "the renewal waited for {finished} calls");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL and PgBouncer"]
-async fn the_journal_conforms_behind_session_pooling() {
-    let server = server(&["fsync=off"]).await;
-    let pooler = server.start_pooler("pool_mode = session").await;
-    let settings = settings(pooler.url_file());
-    let open = async || Arc::new(PostgresJournal::open(settings.clone()).await.unwrap()) as Arc<dyn Journal>;
-    crate::tests::conformance::run(open).await;
-    crate::tests::conformance::run_shared(open).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

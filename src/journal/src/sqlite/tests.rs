@@ -1,38 +1,8 @@
-//! Tests the SQLite journal: the conformance suite with simulated crashes, truncated files, and files from earlier
-//! releases.
+//! Tests the SQLite journal: truncated files, and files from earlier releases.
 use super::*;
 use isthmus_link::Reason;
 use std::assert_matches;
-use std::sync::Arc;
 use tempfile::TempDir;
-
-/// Copies the files as a kill -9 would leave them.
-fn crash_image(from: &Path, to: &Path) {
-    for name in ["journal.sqlite", "journal.sqlite-wal"] {
-        if from.join(name).exists() {
-            std::fs::copy(from.join(name), to.join(name)).unwrap();
-        }
-    }
-}
-
-#[tokio::test]
-async fn sqlite_journal_conforms_and_survives_kills() {
-    let mut lives: Vec<TempDir> = Vec::new();
-    let mut alive: Vec<Arc<SqliteJournal>> = Vec::new();
-    crate::tests::conformance::run(async || {
-        let next = TempDir::new().unwrap();
-        if let Some(last) = lives.last() {
-            crash_image(last.path(), next.path());
-        }
-        let journal = Arc::new(SqliteJournal::open(&next.path().join("journal.sqlite")).await.unwrap());
-        // The killed journal stays open: it must never get to close its file properly.
-        alive.push(journal.clone());
-        lives.push(next);
-        journal as Arc<dyn Journal>
-    })
-    .await;
-    assert!(alive.len() > 3, "the suite reopens");
-}
 
 #[tokio::test]
 async fn a_fenced_write_does_not_fail_those_that_share_its_commit() {

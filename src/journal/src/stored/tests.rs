@@ -1,7 +1,6 @@
 //! Tests a journal in a real store, with a new working copy after each takeover.
 use super::*;
 use crate::Journal;
-use crate::tests::conformance;
 use async_trait::async_trait;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,12 +52,6 @@ impl Flaky {
             None => stored.adopt().await.unwrap(),
         }
     }
-}
-
-#[tokio::test]
-async fn a_stored_journal_conforms_and_survives_the_loss_of_its_working_copy() {
-    let store = Flaky::new();
-    conformance::run(async || Arc::new(store.open().await) as Arc<dyn Journal>).await;
 }
 
 #[tokio::test]

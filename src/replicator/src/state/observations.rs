@@ -156,7 +156,7 @@ impl Observations {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use isthmus_journal::memory::MemoryJournal;
+    use test_journal::MemoryJournal;
 
     #[tokio::test(start_paused = true)]
     async fn observations_reach_the_other_replicator_and_expire() {

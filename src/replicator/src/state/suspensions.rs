@@ -244,7 +244,7 @@ impl Reload<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use isthmus_journal::memory::MemoryJournal;
+    use test_journal::MemoryJournal;
 
     /// The console's Resume button looks for these options, to resume exactly what was suspended.
     #[test]

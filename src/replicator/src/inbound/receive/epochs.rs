@@ -80,7 +80,7 @@ fn ack_journal_error(error: isthmus_journal::Error) -> Ack {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use isthmus_journal::memory::MemoryJournal;
+    use test_journal::MemoryJournal;
 
     const LINK: IncomingLink = IncomingLink { site: "fra", name: "rule/bucket" };
 

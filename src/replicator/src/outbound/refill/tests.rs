@@ -2,8 +2,8 @@
 use super::*;
 use isthmus_backend::bundled::BundledStore;
 use isthmus_backend::fixture::{BUCKET, objects};
-use isthmus_journal::memory::MemoryJournal;
 use storage_core::clock::SystemClock;
+use test_journal::MemoryJournal;
 
 /// One run of a site over a store; what it learned before is in the journal.
 async fn start(store: &Arc<dyn Store>, journal: &MemoryJournal) -> Refill {

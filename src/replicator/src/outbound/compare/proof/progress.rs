@@ -49,7 +49,7 @@ mod tests {
         let golden = r#"{"selection":"all","saved_at":9,"finished_at":3,"verified_at":2,
             "pass":{"began_at":5,"is_open":true,"after":"key","versions":70,"deleted_there":1,"is_proven":true,
             "tombstones":{"count":6,"oldest_at":4,"unacked":1},"compares_current":true}}"#;
-        let journal = isthmus_journal::memory::MemoryJournal::default();
+        let journal = test_journal::MemoryJournal::default();
         journal.set_verb_state("verification/rule/bucket/peer", Some(golden)).await.unwrap();
         let link = LinkId { rule: "rule".into(), bucket: "bucket".into(), peer: "peer".into() };
         let read = Progress::load(&journal, &link, "all".into()).await.unwrap();

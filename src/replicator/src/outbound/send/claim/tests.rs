@@ -1,6 +1,6 @@
 //! Tests how links are balanced across processes that share a journal, and when leases expire.
 use super::*;
-use isthmus_journal::memory::MemoryJournal;
+use test_journal::MemoryJournal;
 
 /// Short terms, so that the tests wait for tenths of a second only.
 const TERMS: LeaseTiming = LeaseTiming {

@@ -47,10 +47,10 @@ impl MapWriter {
 mod tests {
     use super::*;
     use futures::future::join_all;
-    use isthmus_journal::memory::MemoryJournal;
     use isthmus_journal::{Claim, ClaimRequest};
     use std::time::Duration;
     use storage_model::version::VersionId;
+    use test_journal::MemoryJournal;
 
     #[tokio::test]
     async fn of_rows_that_wait_together_each_gets_its_own_answer() {

@@ -1,6 +1,7 @@
 //! The catalogs of the in-memory journal.
-use super::{CatalogInfo, Catalogs, Change, Counters, Error, RowMap, Scope, StoredRow, apply};
 use async_trait::async_trait;
+use isthmus_journal::Error;
+use isthmus_journal::catalog::{CatalogInfo, Catalogs, Change, Counters, RowMap, Scope, StoredRow, apply};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,13 +1,16 @@
 //! An in-memory journal for tests and simulations. Clones share their state, so a test simulates a crash by dropping
 //! the replicator and giving a clone to a new one.
-//!
-//! Only builds for tests contain it. It cannot live in a test crate, because this crate's unit tests run the conformance suite on
-//! it, and they would see another copy of the trait.
-use super::catalog::Catalogs;
-use super::catalog::memory::MemoryCatalogs;
-use super::sql::GROWING_TABLES;
-use super::{CONFLICTS_MAX, Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
+
+mod catalog;
+
 use async_trait::async_trait;
+use catalog::MemoryCatalogs;
+use isthmus_journal::catalog::Catalogs;
+use isthmus_journal::{
+    CONFLICTS_MAX, Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload,
+    next_epoch,
+};
 use isthmus_link::{Checkpoint, Record, Row, RowState};
 use isthmus_report::JournalReport;
 use parking_lot::{Mutex, MutexGuard};
@@ -16,6 +19,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::{Clock, SystemClock};
 use storage_model::version::VersionId;
+
+/// The tables whose size grows with use, whose rows [`Journal::extent`] counts.
+pub const GROWING_TABLES: [&str; 8] =
+    ["checkpoint", "link_row", "version_map", "upload", "inbound_epoch", "conflict", "accepted_spec", "verb_state"];
 
 /// An in-memory journal. Clones share its state, so several replicators can use it.
 #[derive(Clone)]
@@ -92,7 +99,7 @@ impl Journal for MemoryJournal {
             let is_held = now < entry.expires && !entry.holder.is_empty();
             return Ok(Claim::Held { by: is_held.then(|| entry.holder.clone()) });
         }
-        entry.epoch = super::next_epoch(entry.epoch, request.at_least)?;
+        entry.epoch = next_epoch(entry.epoch, request.at_least)?;
         entry.holder = holder.into();
         entry.expires = now + millis(request.lease);
         Ok(Claim::Owned { epoch: entry.epoch })
@@ -306,13 +313,6 @@ mod tests {
     use super::*;
     use std::assert_matches;
     use storage_core::clock::ManualClock;
-
-    #[tokio::test]
-    async fn memory_journal_conforms() {
-        let shared = MemoryJournal::default();
-        crate::tests::conformance::run(async || Arc::new(shared.clone()) as Arc<dyn Journal>).await;
-        crate::tests::conformance::run_shared(async || Arc::new(shared.clone()) as Arc<dyn Journal>).await;
-    }
 
     #[tokio::test]
     async fn claims_and_holders_end_by_the_journals_clock_to_the_millisecond() {

@@ -3,9 +3,10 @@
 //!
 //! Each call to `open` reopens the same journal, as after a crash. Every write that returned `Ok` must still be there,
 //! even if the previous handle was never closed.
-use crate::sql::GROWING_TABLES;
-use crate::{CONFLICTS_MAX, Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Upload};
 use bytes::Bytes;
+use isthmus_journal::{
+    CONFLICTS_MAX, Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Upload,
+};
 use isthmus_link::{BrakeState, Checkpoint, ExistingPass, Filter, Reach, Reason, Record, Row, RowState, Scope, Since};
 use std::assert_matches;
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use storage_core::clock::{Clock, SystemClock};
 use storage_core::feed::Cursor;
 use storage_model::version::VersionId;
+use test_journal::GROWING_TABLES;
 
 /// Runs the conformance suite against the journal that `open` returns.
 pub async fn run(mut open: impl AsyncFnMut() -> Arc<dyn Journal>) {
@@ -31,7 +33,7 @@ pub async fn run(mut open: impl AsyncFnMut() -> Arc<dyn Journal>) {
     verb_states_are_set_and_forgotten(&mut open).await;
     a_version_map_is_found_by_key_and_fenced(&mut open).await;
     uploads_are_kept_until_they_are_over(&mut open).await;
-    crate::catalog::tests::run(&*open().await.catalogs()).await;
+    crate::catalog_suite::run(&*open().await.catalogs()).await;
 }
 
 /// Runs the tests for journals that several processes share.

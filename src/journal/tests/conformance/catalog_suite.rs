@@ -1,5 +1,8 @@
 //! The conformance suite for the catalogs of all journal backends.
-use super::*;
+use isthmus_journal::catalog::{CatalogInfo, Catalogs, Change, Counters, Scope, StoredRow, Write};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use storage_model::version::VersionId;
 
 /// Runs the suite.
 pub async fn run(db: &dyn Catalogs) {
