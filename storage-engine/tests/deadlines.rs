@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_drive::interface::{DriveMaintenance, DriveMirror};
-use storage_drive::memory::{MemoryBay, MemoryDisk};
 use storage_drive::{Drive, DriveSlot, open_slots};
 use storage_model::version::Origin;
 use storage_object::{Conditions, Error, Healer, ListQuery, NewObject, Objects, Versioning, Watchdog};
+use storage_test_support::memory::{MemoryBay, MemoryDisk};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 

@@ -9,12 +9,12 @@ use storage_core::clock::SystemClock;
 use storage_drive::Drive;
 use storage_drive::disk::Disk;
 use storage_drive::interface::DriveRequests;
-use storage_drive::memory::MemoryDrive;
 use storage_model::quorum::Quorum;
 use storage_model::version::Origin;
 use storage_node::StoreNode;
 use storage_object::{Error, Objects};
 use storage_s3::STORAGE_FULL;
+use storage_test_support::memory::MemoryDrive;
 use uuid::Uuid;
 
 const UNAVAILABLE: &str = "ServiceUnavailable";

@@ -9,12 +9,12 @@ use storage_core::clock::{Clock, SystemClock};
 use storage_core::feed::{Cursor, FeedBatch, Interest};
 use storage_drive::Drive;
 use storage_drive::interface::DriveRequests;
-use storage_drive::memory::MemoryDrive;
 use storage_model::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};
 use storage_model::record::Record;
 use storage_model::version::{Hlc, Origin, Stamp, Version, VersionId};
 use storage_object::{Body, Conditions, Error, NewObject, Objects, Versioning};
 use storage_test_support::blob;
+use storage_test_support::memory::MemoryDrive;
 
 /// Longest time to wait for something that must happen.
 const DEADLINE: Duration = Duration::from_secs(20);

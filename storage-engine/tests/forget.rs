@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage_drive::interface::{DriveMirror, DriveRequests};
-use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_drive::{Drive, DriveSlot};
 use storage_model::record::BucketId;
 use storage_model::version::{Birth, Guards, Hlc, Order, Origin, Stamp, Version, VersionId, VersionKind};
@@ -19,6 +18,7 @@ use storage_object::{
     Applied, Body, BodyClaims, Collector, Conditions, DocumentKind, Error, Expirer, Healer, NewObject, Objects,
     PartRef, Quota, TierKeeper, Versioning,
 };
+use storage_test_support::memory::{Loss, MemoryBay, MemoryDisk};
 use tokio::time::timeout;
 
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::clock::SystemClock;
 use storage_drive::Drive;
-use storage_drive::memory::MemoryDrive;
 use storage_model::version::{Origin, VersionId};
 use storage_object::{Conditions, Error, ListPage, ListQuery, NewObject, Objects, Versioning};
+use storage_test_support::memory::MemoryDrive;
 
 const BUCKETS: [&str; 2] = ["first", "second"];
 const KEYS: [&str; 13] =

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage_drive::disk::Disk;
-use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_model::version::guard::Guards;
 use storage_model::version::{Hlc, Origin, Stamp, Version};
 use storage_object::recovery_window::*;
 use storage_object::{DocumentKind, Error, Expirer, NewObject, TierKeeper, Versioning};
+use storage_test_support::memory::{Loss, MemoryBay, MemoryDisk};
 
 const DAYS: u32 = 10;
 /// A value whose shards are in the log, and whose bytes occur nowhere else.

@@ -25,13 +25,13 @@ use storage_test_support::Dice;
 use storage_core::feed::Cursor;
 use storage_drive::disk::Disk;
 use storage_drive::interface::{DriveMirror, DriveRequests};
-use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_drive::{Drive, DriveSlot};
 use storage_model::version::{Origin, Version, VersionId};
 use storage_object::{
     Applied, Collector, Conditions, DocumentKind, Error, Expirer, Healer, ListQuery, NewObject, Objects, TierKeeper,
     Versioning,
 };
+use storage_test_support::memory::{Loss, MemoryBay, MemoryDisk};
 use tokio::time::timeout;
 
 const BUCKET: &str = "box";

@@ -9,11 +9,11 @@ use storage_core::clock::SystemClock;
 use storage_core::metrics::kept::KeptBytes;
 use storage_drive::Drive;
 use storage_drive::local::SharedByDrives;
-use storage_drive::memory::{MemoryBay, MemoryDisk, MemoryDrive};
 use storage_model::erasure;
 use storage_model::quorum::participant::{DriveOp, DriveRequest};
 use storage_model::version::{Guards, Origin, Stamp, Version};
 use storage_object::{Body, BodyClaims, Collector, Conditions, Error, NewObject, Objects, PartRef, Quota, Versioning};
+use storage_test_support::memory::{MemoryBay, MemoryDisk, MemoryDrive};
 
 /// Shards of this are files; those of an object of 100,000 bytes stand in the log.
 const LARGE: usize = 6_000_000;

@@ -13,7 +13,6 @@ use storage_core::clock::SystemClock;
 use storage_drive::interface::{
     Drive, DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, SlotSource,
 };
-use storage_drive::memory::MemoryDrive;
 use storage_drive::slot::{JoinPlan, SlotState};
 use storage_drive::{
     Count, DriveSlot, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions, OpenError,
@@ -24,6 +23,7 @@ use storage_model::record::{BucketId, Record};
 use storage_model::version::{Ballot, Hlc, Origin, VersionId};
 use storage_node::StoreNode;
 use storage_object::{Collector, Error, Healer, NewObject, Objects, Versioning};
+use storage_test_support::memory::MemoryDrive;
 use tokio::sync::watch;
 use uuid::Uuid;
 

@@ -9,7 +9,7 @@ use std::process::Command;
 
 /// The modules that only tests and other programs may use.
 const LEFT_OUT: [&str; 4] =
-    ["test_journal::", "test_doubles::", "isthmus_telemetry::dashboard::", "storage_drive::memory::"];
+    ["test_journal::", "test_doubles::", "isthmus_telemetry::dashboard::", "storage_test_support::"];
 
 #[test]
 #[ignore = "slow"]

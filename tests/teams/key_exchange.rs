@@ -5,12 +5,12 @@ use std::sync::Arc;
 use storage_core::clock::{Clock, ManualClock};
 use storage_core::team_buckets::{self, Claim, ClaimId};
 use storage_drive::Drive;
-use storage_drive::memory::MemoryDrive;
 use storage_model::version::Origin;
 use storage_node::StoreNode;
 use storage_services::account::grants::{Applied, Class, Desired, Level, Login, Refusal, Request, Response, Wanted};
 use storage_services::account::{AccountRequest, GivenKey, NewKey, Secret, sharing};
 use storage_services::config::Settings;
+use storage_test_support::memory::MemoryDrive;
 use tokio::time::Instant;
 
 const APP: &str = "ml/app";

@@ -4,10 +4,10 @@ use isthmus_report::job::JobRequest;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_drive::interface::DriveRequests;
-use storage_drive::memory::MemoryDrive;
 use storage_model::record::BucketId;
 use storage_model::version::Version;
 use storage_object::{Conditions, NewObject};
+use storage_test_support::memory::MemoryDrive;
 use test_support::pair::{body, job};
 
 /// Damages the shards of a version on all drives but one: fewer are left than its bytes need.

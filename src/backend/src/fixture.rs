@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_drive::Drive;
-use storage_drive::memory::MemoryDrive;
 use storage_model::version::Origin;
 use storage_object::{Objects, Versioning};
+use storage_test_support::memory::MemoryDrive;
 
 pub use minimal::{MinimalStore, complete};
 

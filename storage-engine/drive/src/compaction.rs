@@ -49,7 +49,7 @@ enum Step {
 
 impl Compaction {
     /// Starts compacting `segment`. Returns `None` if it does not exist or is the active segment.
-    pub(super) fn of(drive: &LocalDrive, segment: u64) -> Option<Compaction> {
+    pub fn of(drive: &LocalDrive, segment: u64) -> Option<Compaction> {
         let records = drive.usage().records(segment).filter(|records| records.end != Lsn::MAX)?;
         let (last, next) = (records.end - 1, Step::Read(SegmentReader::new(segment, records)));
         Some(Compaction { drive: drive.clone(), segment, last, next })

@@ -1,6 +1,6 @@
 //! The [`Disk`] trait, a file system abstraction for one drive, and [`Directory`], its implementation on real files.
 //!
-//! All durable data (superblock, log, shard files) goes through this trait, so that `memory/disk.rs` can inject lost
+//! All durable data (superblock, log, shard files) goes through this trait, so that tests can inject lost
 //! writes, torn writes and I/O errors. It knows nothing about file formats. Only short reads run on async threads.
 #[cfg(target_os = "linux")]
 mod direct;

@@ -531,10 +531,10 @@ fn referenced_blobs(view: &KeyView, id: VersionId) -> BTreeSet<Uuid> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::memory::MemoryTable;
     use parking_lot::Mutex;
     use storage_model::record::Record;
     use storage_model::version::{Birth, Hlc, Order, Origin, Stamp, Tags, Version, VersionKind};
+    use storage_test_support::memory::MemoryTable;
 
     /// A table that changes immediately after the next page of the feed was read.
     struct Moving {

@@ -13,8 +13,7 @@
 //!   startup.
 //! - Writes: the `commit` thread takes requests from the `queue`, and writes the `log` and the `index` derived from it.
 //! - Free space: `reclaim` deletes unreferenced shards, and `compaction` frees log segments.
-//! - Tests: `memory` runs the same drive on in-memory files, to simulate power loss. Only the feature `fixtures` compiles it.
-//!   It cannot be a crate of its own, because the unit tests of this crate use its disk.
+//! - Tests: `storage_test_support::memory` runs the same drive on in-memory files, to simulate power loss.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod commit;
@@ -34,8 +33,6 @@ pub mod listeners;
 pub mod local;
 pub mod log;
 pub mod membership;
-#[cfg(any(test, feature = "fixtures"))]
-pub mod memory;
 pub mod mounts;
 pub mod open;
 pub mod parallel;
@@ -49,6 +46,8 @@ pub mod slot;
 pub mod space;
 pub mod state;
 pub mod superblock;
+#[cfg(test)]
+mod tests;
 
 pub use count::Count;
 pub use index::DroppedBlob;

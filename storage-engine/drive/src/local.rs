@@ -124,7 +124,10 @@ type OpenTable<'a> = &'a dyn Fn(bool) -> Result<Arc<dyn RowTable>, index::Error>
 
 impl LocalDrive {
     /// Replays the commit log and starts the committer thread. `dir` identifies the drive in log messages.
-    pub(super) fn start(
+    ///
+    /// # Errors
+    /// The log or the index cannot be read or written.
+    pub fn start(
         dir: &Path,
         disk: Arc<dyn Disk>,
         superblock: Superblock,
@@ -195,11 +198,13 @@ impl LocalDrive {
         self.0.buckets.all()
     }
 
-    pub(super) fn state(&self) -> &DriveState {
+    /// Returns the state that the drive shares with its committer.
+    pub fn state(&self) -> &DriveState {
         &self.0.files.state
     }
 
-    pub(super) fn index(&self) -> &Index {
+    /// Returns the index, to which only the committer may write.
+    pub fn index(&self) -> &Index {
         &self.0.index
     }
     pub(super) fn files(&self) -> &ShardFiles {

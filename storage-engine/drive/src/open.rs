@@ -145,7 +145,7 @@ impl OpenError {
     }
 
     /// Converts the startup error of the drive in `dir` into an error that names the directory.
-    pub(super) fn at(dir: &Path, error: DriveStartError) -> Self {
+    pub fn at(dir: &Path, error: DriveStartError) -> Self {
         let dir = dir.to_path_buf();
         match error {
             DriveStartError::Index(source) => OpenError::Index { dir, source },
@@ -333,7 +333,7 @@ fn majority_superblock(found: &[Result<FoundDrive, OpenError>]) -> Option<Superb
 
 /// Determines from all superblocks which drive belongs in each slot and how far its log was synced. For a slot whose
 /// drive was replaced, the superblocks with the latest epoch take precedence.
-pub(super) fn members(blocks: &[&Superblock], store: Uuid) -> LogPlaces {
+pub fn members(blocks: &[&Superblock], store: Uuid) -> LogPlaces {
     let blocks = blocks.iter().filter(|block| block.store == store);
     merge_members(blocks.map(|block| (block.epoch, &block.members)).collect())
 }

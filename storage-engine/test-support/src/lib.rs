@@ -1,7 +1,9 @@
 //! Fixtures for the tests and benchmarks of the drive and the engine.
 //!
-//! This crate depends only on the data model, so the drive's tests run without building the engine.
+//! This crate depends only on the data model and the drive, so the drive's tests run without building the engine.
 mod fuzz;
+pub mod log;
+pub mod memory;
 mod random;
 pub mod s3;
 
@@ -15,4 +17,3 @@ use uuid::Uuid;
 pub fn blob(id: Uuid, size_bytes: u64) -> Blob {
     Blob { id, size_bytes, k: 4, m: 4, first: 0, stripe_bytes: 1 << 20, seal: None, unknown: Fields::default() }
 }
-pub mod log;

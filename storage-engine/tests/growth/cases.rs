@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use storage_drive::memory::Loss;
 use storage_drive::superblock::Superblock;
 use storage_model::version::VersionId;
 use storage_object::pools::PoolState;
 use storage_object::{Conditions, DocumentKind, Error, Expirer, NewObject, PartRef, PieceLayout, TierKeeper};
+use storage_test_support::memory::Loss;
 
 /// Returns a store with two pools. The first has the key `k` in both buckets, with the value 1.
 async fn two_pools() -> (Rig, VersionId) {

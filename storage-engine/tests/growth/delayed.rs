@@ -8,13 +8,13 @@ use std::time::Duration;
 use storage_drive::interface::{
     Drive, DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, SlotSource,
 };
-use storage_drive::memory::MemoryBay;
 use storage_drive::slot::JoinPlan;
 use storage_drive::{Count, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions, OpenError};
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Ballot, Hlc, VersionId};
+use storage_test_support::memory::MemoryBay;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;

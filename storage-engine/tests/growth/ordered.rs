@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage_core::feed::Cursor;
-use storage_drive::memory::{Loss, MemoryDisk};
 use storage_model::version::{Hlc, Origin, Stamp, Tags, Version, VersionId, merge};
 use storage_object::ordered::{OrderedBatch, Setting};
 use storage_object::recovery_window::{Request, Response, WITH_KEPT, source_id};
 use storage_object::{Collector, Expirer, Versioning, execute_recovery_window};
 use storage_test_support::Dice;
+use storage_test_support::memory::{Loss, MemoryDisk};
 
 const CONSUMER: &str = "peer";
 const CLIENTS: usize = 3;

@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage_core::feed::{Cursor, Interest};
-use storage_drive::memory::{Loss, MemoryDisk};
 use storage_model::version::{Version, VersionId, merge};
 use storage_object::pools::PoolState;
 use storage_object::{Applied, Conditions, Error, NewObject};
 use storage_test_support::Dice;
+use storage_test_support::memory::{Loss, MemoryDisk};
 use tokio::time::{sleep, timeout};
 
 const KEYS: usize = 10;

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_drive::interface::DriveMirror;
-use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_drive::{DriveSlot, OpenError, OpenedStore};
 use storage_model::version::{Origin, Version, VersionId};
 use storage_object::pools::{Pool, PoolKeeper, PoolState};
 use storage_object::{Body, Collector, Error, Healer, ListQuery, NewObject, Objects, Versioning};
+use storage_test_support::memory::{Loss, MemoryBay, MemoryDisk};
 
 pub const VERSIONED: &str = "versioned";
 pub const PLAIN: &str = "plain";

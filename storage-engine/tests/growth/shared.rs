@@ -3,10 +3,10 @@ use super::rig::{DEADLINE, LARGE, Rig, VERSIONED, format};
 use crate::tier::MemoryTier;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use storage_drive::memory::Loss;
 use storage_model::version::VersionId;
 use storage_object::copies::{Restore, RestoreSource, Restored};
 use storage_object::{DocumentKind, Expirer};
+use storage_test_support::memory::Loss;
 
 /// Restores a version of the key `k`, and returns the new version's ID.
 async fn restore(rig: &Rig, id: VersionId) -> VersionId {

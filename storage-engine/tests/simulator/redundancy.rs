@@ -14,11 +14,11 @@ use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_drive::disk::Disk;
 use storage_drive::interface::DriveMirror;
-use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_drive::{Drive, DriveSlot};
 use storage_model::quorum::Quorum;
 use storage_model::version::{Origin, VersionId};
 use storage_object::{Body, Collector, Conditions, Error, Healer, NewObject, Objects, PartRef, Versioning, Watchdog};
+use storage_test_support::memory::{Loss, MemoryBay, MemoryDisk};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use storage_drive::disk::Disk;
 use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests};
-use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_model::quorum::participant::{DriveOp, DriveRequest};
 use storage_model::record::Record;
 use storage_model::version::VersionId;
 use storage_object::{Conditions, NewObject, PartRef, Versioning};
+use storage_test_support::memory::{Loss, MemoryBay, MemoryDisk};
 
 /// Starts a store of 2+2 drives with `count` large objects, whose keys are their numbers.
 async fn store_with(count: usize, versioning: Versioning) -> (Store, Vec<VersionId>) {

@@ -7,12 +7,12 @@ use storage_core::clock::{Clock, ManualClock};
 use storage_core::shared_buckets::{Binding, BucketState, Message, PeerStatus, Request, Response, Scope};
 use storage_core::team_buckets;
 use storage_drive::Drive;
-use storage_drive::memory::MemoryDrive;
 use storage_model::version::Origin;
 use storage_node::StoreNode;
 use storage_object::{DocumentKind, Error, NewObject, Objects, Versioning};
 use storage_services::account::{AccountRequest, GivenKey, Secret};
 use storage_services::config::Settings;
+use storage_test_support::memory::MemoryDrive;
 
 /// The bucket that the helpers act on.
 pub const BUCKET: &str = "media";

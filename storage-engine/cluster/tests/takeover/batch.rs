@@ -6,8 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use storage_drive::memory::Loss;
 use storage_object::{Error, NewObject, Versioning};
+use storage_test_support::memory::Loss;
 
 /// The changes of one key are applied one after another, which leaves the time to interrupt them.
 const CHANGES: usize = 30;

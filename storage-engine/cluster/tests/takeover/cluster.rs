@@ -17,13 +17,13 @@ use storage_drive::entropy;
 use storage_drive::folder::SetLayout;
 use storage_drive::interface::{DriveMirror, DriveRequests, LocalSource};
 use storage_drive::local::SharedByDrives;
-use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_drive::superblock::Superblock;
 use storage_model::quorum::SetQuorum;
 use storage_model::quorum::participant::KeyView;
 use storage_model::version::Origin;
 use storage_object::pools::{PoolKeeper, SetId};
 use storage_object::{Healer, Objects, Versioning, Watchdog};
+use storage_test_support::memory::{Loss, MemoryBay, MemoryDisk};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

@@ -13,9 +13,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage_core::clock::{Clock, SystemClock};
 use storage_drive::interface::DriveMirror;
-use storage_drive::memory::Loss;
 use storage_model::quorum::withdrawal::MARK;
 use storage_object::{ListQuery, Versioning};
+use storage_test_support::memory::Loss;
 
 const KEY: Key = (VERSIONED, "key");
 const NULL_KEY: Key = (UNVERSIONED, "key");

@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_cluster::Layout;
 use storage_drive::interface::{DriveMirror, DriveRequests};
-use storage_drive::memory::{Loss, MemoryDisk};
 use storage_model::quorum::participant::{DriveOp, DriveRequest, KeyView};
 use storage_model::quorum::{Quorum, SetQuorum};
 use storage_model::record::BucketId;
 use storage_model::version::Encryption;
 use storage_object::{BodyClaims, Collector, Conditions, Error, NewObject, Objects, PartRef};
+use storage_test_support::memory::{Loss, MemoryDisk};
 
 const KEY: Key = (VERSIONED, "key");
 const NULL_KEY: Key = (UNVERSIONED, "key");

@@ -15,9 +15,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_cluster::Layout;
 use storage_drive::interface::DriveMirror;
-use storage_drive::memory::{Loss, MemoryDisk};
 use storage_object::Collector;
 use storage_test_support::Dice;
+use storage_test_support::memory::{Loss, MemoryDisk};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 

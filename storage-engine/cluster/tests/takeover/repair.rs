@@ -8,9 +8,9 @@ use std::assert_matches;
 use std::sync::Arc;
 use storage_drive::DroppedBlob;
 use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests};
-use storage_drive::memory::{Loss, MemoryDisk};
 use storage_drive::slot::SlotState;
 use storage_model::record::BucketId;
+use storage_test_support::memory::{Loss, MemoryDisk};
 use uuid::Uuid;
 
 /// An object whose shards are files, and one whose shards are inside its records.

@@ -13,12 +13,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage_cluster::Layout;
 use storage_drive::interface::{DriveMirror, DriveRequests};
-use storage_drive::memory::{Loss, MemoryDisk};
 use storage_drive::planted::{Planted, plant};
 use storage_model::quorum::participant::{DriveOp, DriveRequest};
 use storage_model::record::Record;
 use storage_object::pools::PoolState;
 use storage_object::{Collector, Conditions, Versioning};
+use storage_test_support::memory::{Loss, MemoryDisk};
 
 const KEY: Key = (VERSIONED, "key");
 const NULL_KEY: Key = (UNVERSIONED, "key");

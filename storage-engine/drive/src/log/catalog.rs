@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn the_golden_catalog_is_read() {
         let golden = b"ISTHMCAT0123456789abcdef\x01\x01\x64\x01\x03\x03\x64\x04\xac\x02\x58\x50\xa7\xe6";
-        let disk = crate::memory::MemoryDisk::default();
+        let disk = storage_test_support::memory::MemoryDisk::default();
         disk.write_at("log/catalog", 0, golden).unwrap();
         let catalog = Catalog::cached(&disk, Uuid::from_bytes(*b"0123456789abcdef")).unwrap();
         assert_eq!(catalog.gaps.0, [Gap { records: 1..100, segments: 1..3 }]);

@@ -175,7 +175,7 @@ impl Gap {
 mod tests {
     use super::*;
     use crate::log::name;
-    use crate::memory::MemoryDisk;
+    use storage_test_support::memory::{Loss, MemoryDisk};
 
     #[test]
     fn gaps_grow_together_and_outlive_a_power_cut_at_any_step() {
@@ -196,7 +196,7 @@ mod tests {
 
         let steps = disk.steps();
         for cut in 0..=steps.len() {
-            for loss in [crate::memory::Loss::All, crate::memory::Loss::None] {
+            for loss in [Loss::All, Loss::None] {
                 let disk = MemoryDisk::after(&steps[..cut], loss);
                 let gaps = Gaps::load(&disk, incarnation).unwrap();
                 for (segment, first) in [(1, 1), (2, 5), (3, 9)] {

@@ -358,10 +358,10 @@ impl<'a> LogWindow<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::memory::MemoryDisk;
     use storage_model::quorum::participant::Effect;
     use storage_model::record::BucketId;
     use storage_model::version::{Hlc, VersionId};
+    use storage_test_support::memory::MemoryDisk;
 
     #[test]
     fn whole_segments_are_checked_one_after_another_and_the_newest_is_left_alone() {

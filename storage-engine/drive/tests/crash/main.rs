@@ -1,6 +1,6 @@
 //! Crash tests of a single drive: power loss, torn writes, full disks and a lost index.
 //!
-//! Every test runs the real drive code. Only the file system may be simulated (`src/memory/disk.rs`).
+//! Every test runs the real drive code. Only the file system may be simulated (`MemoryDisk`).
 mod ageing;
 mod compaction;
 mod file_systems;
@@ -19,7 +19,6 @@ use storage_drive::interface::RequestError::{self, Failed};
 use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests};
 use storage_drive::local::SharedByDrives;
 use storage_drive::log::segment::{self, LogEntry};
-use storage_drive::memory::{DiskStep, Loss, MemoryDisk, MemoryDrive, SimulatedTable};
 use storage_drive::planted::{Planted, plant};
 use storage_drive::superblock::Superblock;
 use storage_drive::{Drive, DriveSlot, DroppedBlob, Error, Heads, Logged, OpenError, open_slots};
@@ -29,6 +28,7 @@ use storage_model::record::{BucketId, EncodedRecord, Record};
 use storage_model::version::{Ballot, Birth, Hlc, Order, Origin, Part, Stamp, Tags, Version, VersionId, VersionKind};
 use storage_model::wire::Fields;
 use storage_test_support::blob;
+use storage_test_support::memory::{DiskStep, Loss, MemoryDisk, MemoryDrive, SimulatedTable};
 use uuid::Uuid;
 
 const BUCKET: BucketId = BucketId(Uuid::from_u128(0xb0c));

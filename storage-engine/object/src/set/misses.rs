@@ -185,7 +185,7 @@ impl Drop for WriteWatch {
 mod tests {
     use super::*;
     use storage_drive::DriveSlot;
-    use storage_drive::memory::MemoryBay;
+    use storage_test_support::memory::MemoryBay;
 
     fn three_drives(is_new: bool) -> (Vec<Arc<DriveSlot>>, Misses) {
         let slots: Vec<_> = MemoryBay::start(&MemoryBay::format(3, 1)).into_iter().map(|(_, slot)| slot).collect();

@@ -179,10 +179,10 @@ mod tests {
     use storage_drive::index::Index;
     use storage_drive::index::key::IndexedKey;
     use storage_drive::log::segment::LogEntry;
-    use storage_drive::memory::MemoryTable;
     use storage_model::quorum::participant::Effect;
     use storage_model::quorum::reader::{KeyReader, ReadStep};
     use storage_model::version::{Hlc, Order, Origin, Stamp, VersionId};
+    use storage_test_support::memory::MemoryTable;
     use uuid::Uuid;
 
     /// The page of a drive that holds these keys, each written at some time and acked or not.

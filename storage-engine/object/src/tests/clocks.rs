@@ -5,9 +5,9 @@ use crate::metadata::bucket::lock::{DefaultRetention, Period};
 use std::assert_matches;
 use std::sync::Arc;
 use storage_core::clock::ManualClock;
-use storage_drive::memory::MemoryDrive;
 use storage_model::version::guard::{Retention, RetentionMode};
 use storage_model::version::{Hlc, Origin};
+use storage_test_support::memory::MemoryDrive;
 
 /// In 2027.
 const NOW: u64 = 1_800_000_000_000;

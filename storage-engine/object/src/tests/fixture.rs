@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use storage_core::clock::{HlcClock, SystemClock};
 use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream};
-use storage_drive::memory::MemoryDrive;
 use storage_drive::{
     self as drive, Count, Drive, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions,
 };
@@ -20,6 +19,7 @@ use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Ballot, Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
+use storage_test_support::memory::MemoryDrive;
 use tokio::sync::watch;
 use uuid::Uuid;
 

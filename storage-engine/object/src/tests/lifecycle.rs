@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::ManualClock;
 use storage_core::lifecycle::Lifecycle;
-use storage_drive::memory::MemoryDrive;
 use storage_model::version::guard::GuardRefusal;
 use storage_model::version::{Hlc, Origin, Stamp, Tags};
+use storage_test_support::memory::MemoryDrive;
 
 const DAY: u64 = 86_400_000;
 /// A noon in 2027.

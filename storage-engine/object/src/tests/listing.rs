@@ -10,9 +10,9 @@ use proptest::sample::select;
 use std::sync::Arc;
 use storage_core::clock::SystemClock;
 use storage_drive::interface::Drive;
-use storage_drive::memory::MemoryDrive;
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::version::{Origin, VersionId, VersionKind};
+use storage_test_support::memory::MemoryDrive;
 
 const KEYS: usize = 48;
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_core::worker::WorkerState::{Failing, Stopped, Waiting};
 use storage_drive::Drive;
-use storage_drive::memory::{MemoryBay, MemoryDisk};
 use storage_model::version::Origin;
 use storage_test_support::log::Log;
+use storage_test_support::memory::{MemoryBay, MemoryDisk};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 

@@ -11,11 +11,11 @@ use storage_api::serve;
 use storage_core::clock::SystemClock;
 use storage_core::identity::IdentityFiles;
 use storage_drive::Drive;
-use storage_drive::memory::MemoryDrive;
 use storage_model::version::Origin;
 use storage_node::StoreNode;
 use storage_object::{NewObject, Objects, Versioning};
 use storage_services::config::Settings;
+use storage_test_support::memory::MemoryDrive;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinHandle;
 

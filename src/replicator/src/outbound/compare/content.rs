@@ -103,10 +103,10 @@ mod tests {
     use std::sync::Arc;
     use storage_core::clock::SystemClock;
     use storage_drive::Drive;
-    use storage_drive::memory::MemoryDrive;
     use storage_model::version::Origin;
     use storage_model::wire::Fields;
     use storage_object::{NewObject, Objects, Versioning};
+    use storage_test_support::memory::MemoryDrive;
 
     #[tokio::test]
     async fn a_span_is_cut_out_of_a_body_of_any_chunks() {

@@ -7,8 +7,8 @@ use futures::FutureExt;
 use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_drive::memory::MemoryDisk;
 use storage_object::pools::{PoolId, PoolState};
+use storage_test_support::memory::MemoryDisk;
 use tokio::time::{sleep, timeout};
 
 const FAULTS_PER_CHANGE: usize = 8;

@@ -1,11 +1,11 @@
 //! Tests of the LSM tree. Memtables and SSTables are tiny here, so that a few hundred rows produce many runs and
 //! multi-step compactions.
 use super::*;
-use crate::memory::{Loss, MemoryDisk, MemoryTable};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::assert_matches;
 use std::collections::BTreeMap;
+use storage_test_support::memory::{Loss, MemoryDisk, MemoryTable};
 use uuid::Uuid;
 
 const TINY: Sizes = Sizes { layer_bytes: 3_000, file_bytes: 400 };

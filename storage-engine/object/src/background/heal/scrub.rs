@@ -312,8 +312,8 @@ mod tests {
     use std::collections::BTreeMap;
     use storage_core::clock::SystemClock;
     use storage_drive::disk::Disk;
-    use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
     use storage_model::version::Origin;
+    use storage_test_support::memory::{Loss, MemoryBay, MemoryDisk};
 
     fn store() -> (Vec<Arc<MemoryBay>>, Vec<Arc<DriveSlot>>, Objects, Healer) {
         let (bays, slots): (Vec<_>, Vec<_>) = MemoryBay::start(&MemoryBay::format(4, 2)).into_iter().unzip();

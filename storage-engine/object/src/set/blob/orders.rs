@@ -179,7 +179,7 @@ mod tests {
     use super::*;
     use crate::set::blob::verify::PageStart;
     use futures::FutureExt;
-    use storage_drive::memory::MemoryBay;
+    use storage_test_support::memory::MemoryBay;
 
     const ID: &str = r#""00112233-4455-6677-8899-aabbccddeeff""#;
     const SHARD: &str = r#"{"blob":ID,"size_bytes":9,"stripe_bytes":4,"k":2,"m":1,"first":0,"index":2}"#;

@@ -10,12 +10,12 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream};
-use storage_drive::memory::MemoryDrive;
 use storage_drive::{Count, Drive, DriveStatus, Error, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions};
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Ballot, Hlc, VersionId};
+use storage_test_support::memory::MemoryDrive;
 use tokio::sync::watch;
 use uuid::Uuid;
 

@@ -18,11 +18,11 @@ use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_drive::Drive;
 use storage_drive::interface::DriveRequests;
-use storage_drive::memory::MemoryDrive;
 use storage_model::record::BucketId;
 use storage_model::version::{Origin, Version, VersionId, merge};
 use storage_object::coordination::{Reply, Request, RoleView};
 use storage_object::{Objects, Versioning};
+use storage_test_support::memory::MemoryDrive;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

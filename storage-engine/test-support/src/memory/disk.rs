@@ -1,11 +1,11 @@
 //! [`MemoryDisk`]: an in-memory file system for one drive. It can lose unsynced data, tear writes, flip bits, return
 //! errors, add latency and hang.
-use crate::disk::Disk;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::time::Duration;
+use storage_drive::disk::Disk;
 
 /// One operation on the disk.
 #[derive(Clone, Debug)]

@@ -10,16 +10,6 @@ pub use bay::MemoryBay;
 pub use disk::{DiskStep, Loss, MemoryDisk, Response};
 pub use table::{MemoryTable, SimulatedTable};
 
-use super::compaction::Compaction;
-use super::disk::Disk;
-use super::index::Locator;
-use super::interface::{Drive, DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream};
-use super::local::{LocalDrive, SharedByDrives};
-use super::membership::Membership;
-use super::shard::shard_name;
-use super::superblock::Superblock;
-use super::{Count, DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, OlderVersions, OpenError, log};
-use crate::entropy;
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -28,6 +18,17 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use storage_drive::compaction::Compaction;
+use storage_drive::disk::Disk;
+use storage_drive::index::Locator;
+use storage_drive::interface::{Drive, DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream};
+use storage_drive::local::{LocalDrive, SharedByDrives};
+use storage_drive::membership::Membership;
+use storage_drive::shard::shard_name;
+use storage_drive::superblock::Superblock;
+use storage_drive::{
+    Count, DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, OlderVersions, OpenError, entropy, log,
+};
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::description::ErasedKeys;

@@ -1,17 +1,17 @@
 //! [`MemoryBay`]: a simulated drive bay. Tests can pull its disk, replace it, put an old disk back, or make it
 //! hang.
 use super::{MemoryDisk, Response, SimulatedTable};
-use crate::folder::SetLayout;
-use crate::interface::{Drive, LocalSource, SlotSource};
-use crate::local::{LocalDrive, SharedByDrives};
-use crate::open::members;
-use crate::slot::{DriveSlot, JoinPlan};
-use crate::superblock::{Superblock, Unreadable};
-use crate::{Members, OpenError, entropy};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use storage_drive::folder::SetLayout;
+use storage_drive::interface::{Drive, LocalSource, SlotSource};
+use storage_drive::local::{LocalDrive, SharedByDrives};
+use storage_drive::open::members;
+use storage_drive::slot::{DriveSlot, JoinPlan};
+use storage_drive::superblock::{Superblock, Unreadable};
+use storage_drive::{Members, OpenError, entropy};
 use uuid::Uuid;
 
 /// Segments of simulated logs are small, so that there are many.

@@ -1,13 +1,13 @@
 //! [`SimulatedTable`]: selects the storage that a simulated drive uses for its index, which may be a [`MemoryTable`].
 use super::MemoryDisk;
-use crate::disk::Disk;
-use crate::index::Error;
-use crate::index::lsm::{FOLDER, LsmTree, Sizes};
-use crate::index::table::{RowChanges, RowTable, SeeRow};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use storage_drive::disk::Disk;
+use storage_drive::index::Error;
+use storage_drive::index::lsm::{FOLDER, LsmTree, Sizes};
+use storage_drive::index::table::{RowChanges, RowTable, SeeRow};
 
 /// The index sizes of a simulated drive. They are small, so that a few dozen objects cause checkpoints and compactions.
 const SIZES: Sizes = Sizes { layer_bytes: 32 << 10, file_bytes: 8 << 10 };
