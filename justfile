@@ -118,10 +118,10 @@ applications *ARGS:
     cargo build --locked
     e2e/recovery/applications.sh "${CARGO_TARGET_DIR:-target}/debug/isthmus" {{ARGS}}
 
-# Code of one module (link, journal, version) changed at random; its unit tests must notice (cargo install --locked cargo-mutants).
+# Code of one module (link, journal, version) changed at random; the tests of its crate must notice (cargo install --locked cargo-mutants).
 # Minutes for each change: `just mutants link --shard 0/50` does a fiftieth; what is changed stands in .cargo/mutants.toml.
 mutants module *ARGS:
-    PROPTEST_DISABLE_FAILURE_PERSISTENCE=1 cargo mutants -p {{ if module == "version" { "storage-model" } else { "isthmus-" + module } }} -F 'src/{{module}}' {{ARGS}} -- --lib {{ if module == "version" { "version::" } else { "" } }}
+    PROPTEST_DISABLE_FAILURE_PERSISTENCE=1 cargo mutants -p {{ if module == "version" { "storage-model" } else { "isthmus-" + module } }} -F 'src/{{module}}' {{ARGS}} -- {{ if module == "version" { "--lib version::" } else { "--tests" } }}
 
 # Simulated drives that hang, are pulled, replaced, put back and healed under load: `just drives 1000`.
 drives seeds="200":
