@@ -13,6 +13,7 @@ mod id_map;
 mod pool_queue;
 pub mod postgres;
 pub mod reach;
+mod saver;
 mod sql;
 pub mod sqlite;
 mod statements;

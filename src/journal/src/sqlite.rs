@@ -9,8 +9,8 @@ mod writes;
 use super::catalog::Catalogs;
 use super::catalog::sql::SqliteCatalogs;
 use super::columns::{blob, uint};
+use super::saver::Saver;
 use super::sql::{self, int};
-use super::stored::Writer;
 use super::{Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
 use async_trait::async_trait;
 use isthmus_link::{Checkpoint, Record, Row, RowState};
@@ -52,7 +52,7 @@ pub struct SqliteJournal {
     connection: Arc<Mutex<SqliteConnection>>,
     writes: Writes,
     /// Set if the file is the working copy of a journal in the store.
-    writer: Option<Writer>,
+    saver: Option<Saver>,
     /// The epochs of the links that are claimed, which spare each renewal a query per link.
     epochs: parking_lot::Mutex<HashMap<LinkId, u64>>,
     /// The epochs of incoming links that are known to be durable.
@@ -99,7 +99,7 @@ impl SqliteJournal {
                 path: path.to_owned(),
                 connection: Arc::new(Mutex::new(connection)),
                 writes: Writes::default(),
-                writer: None,
+                saver: None,
                 epochs: Default::default(),
                 incoming: Default::default(),
             }),
@@ -385,7 +385,7 @@ impl Journal for SqliteJournal {
     }
 
     fn catalogs(&self) -> Arc<dyn Catalogs> {
-        Arc::new(SqliteCatalogs(self.connection.clone(), self.writer.clone()))
+        Arc::new(SqliteCatalogs(self.connection.clone(), self.saver.clone()))
     }
 
     async fn extent(&self) -> Result<JournalReport, Error> {

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage_protocol::journal::{JournalRequest, JournalStore};
 use tempfile::NamedTempFile;
-pub(super) use writer::{Start, Writer};
+use writer::Start;
 
 /// How many segments are read or written at once.
 const SEGMENTS_AT_ONCE: usize = 8;
@@ -67,19 +67,25 @@ impl StoredJournal {
             return Ok(None);
         };
         self.replace(file)?;
-        SqliteJournal::open_stored(self.clone(), Some(Start { head, layout })).await.map(Some)
+        self.open(Some(Start { head, layout })).await.map(Some)
     }
 
     /// Opens the working copy, or an empty journal, after [`take_over`](Self::take_over) has found none. The store has it once
     /// a write has succeeded.
     pub async fn adopt(&self) -> Result<SqliteJournal, Error> {
-        SqliteJournal::open_stored(self.clone(), None).await
+        self.open(None).await
     }
 
     /// Replaces the working copy.
     pub async fn install(&self, file: NamedTempFile) -> Result<(), Error> {
         // The file is synced because it may be the only copy of the journal until the store has it.
         self.replace(blocking(move || file.as_file().sync_all().map(|()| file)).await?)
+    }
+
+    async fn open(&self, start: Option<Start>) -> Result<SqliteJournal, Error> {
+        let journal = SqliteJournal::open_working_copy(&self.path).await?;
+        let saver = writer::spawn(self.clone(), journal.connection(), start).await?;
+        Ok(journal.with_saver(saver))
     }
 
     fn replace(&self, file: NamedTempFile) -> Result<(), Error> {

@@ -2,8 +2,8 @@
 //! because code that is generic over sqlx's databases needs a bound for every type that it binds.
 use super::{CatalogInfo, Catalogs, Change, Counters, Error, RowMap, Scope, StoredRow, apply};
 use crate::pool_queue::Queue;
+use crate::saver::Saver;
 use crate::sql::{int, uint};
-use crate::stored::Writer;
 use async_trait::async_trait;
 use sqlx::migrate::Migrator;
 use sqlx::pool::PoolConnection;
@@ -18,7 +18,7 @@ use tokio::sync::{Mutex, MutexGuard};
 const ROWS_PER_STATEMENT: usize = 512;
 
 /// The catalogs of a SQLite journal.
-pub struct SqliteCatalogs(pub Arc<Mutex<SqliteConnection>>, pub(crate) Option<Writer>);
+pub struct SqliteCatalogs(pub Arc<Mutex<SqliteConnection>>, pub(crate) Option<Saver>);
 /// The catalogs of a PostgreSQL journal.
 pub struct PostgresCatalogs(pub PgPool, pub(crate) Queue);
 
@@ -35,8 +35,8 @@ impl SqliteCatalogs {
     /// Releases the connection, and returns once its writes are durable.
     async fn finish(&self, db: MutexGuard<'_, SqliteConnection>) -> Result<(), Error> {
         drop(db);
-        let Some(writer) = &self.1 else { return Ok(()) };
-        writer.save().await
+        let Some(saver) = &self.1 else { return Ok(()) };
+        saver.save().await
     }
 }
 

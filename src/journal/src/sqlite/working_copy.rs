@@ -1,36 +1,49 @@
 //! What a SQLite journal does as the working copy of a journal in the store.
 use super::SqliteJournal;
 use crate::Error;
-use crate::stored::{Start, StoredJournal, Writer};
+use crate::saver::Saver;
 use sqlx::{Connection, SqliteConnection};
 use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 impl SqliteJournal {
-    pub(crate) async fn open_stored(stored: StoredJournal, start: Option<Start>) -> Result<Self, Error> {
-        let mut journal = SqliteJournal::open_as(&stored.path, true).await?;
+    /// Opens a working copy. Nothing reaches the store until it has a [saver](Self::with_saver).
+    pub(crate) async fn open_working_copy(path: &Path) -> Result<Self, Error> {
+        let journal = SqliteJournal::open_as(path, true).await?;
         // This is no migration, because an earlier release refuses a journal whose history has an unknown entry.
         let sql = "CREATE TABLE IF NOT EXISTS site_file (name TEXT PRIMARY KEY, file TEXT NOT NULL) STRICT";
         sqlx::query(sql).execute(&mut *journal.connection.lock().await).await?;
-        journal.writer = Some(Writer::start(stored, journal.connection.clone(), start).await?);
         Ok(journal)
+    }
+
+    /// Returns the connection, which the task behind the saver locks while it reads pages.
+    pub(crate) fn connection(&self) -> Arc<Mutex<SqliteConnection>> {
+        self.connection.clone()
+    }
+
+    /// Makes every write wait until `saver` has saved it.
+    pub(crate) fn with_saver(mut self, saver: Saver) -> Self {
+        self.saver = Some(saver);
+        self
     }
 
     /// Makes the transactions that have ended durable in the store, if the journal is kept there.
     pub async fn save(&self) -> Result<(), Error> {
-        let Some(writer) = &self.writer else { return Ok(()) };
-        writer.save().await
+        let Some(saver) = &self.saver else { return Ok(()) };
+        saver.save().await
     }
 
     /// Returns a token that is cancelled when a journal in the store is closed, or has another owner.
     pub fn ended(&self) -> CancellationToken {
-        self.writer.as_ref().map(|writer| writer.ended.child_token()).unwrap_or_default()
+        self.saver.as_ref().map(|saver| saver.ended.child_token()).unwrap_or_default()
     }
 
     /// Releases the file, although tasks may still use the journal. Their calls fail from now on.
     pub async fn close(&self) {
-        if let Some(writer) = &self.writer {
-            writer.stop().await;
+        if let Some(saver) = &self.saver {
+            saver.stop().await;
         }
         if let Ok(empty) = SqliteConnection::connect("sqlite::memory:").await {
             let file = std::mem::replace(&mut *self.connection.lock().await, empty);

@@ -1,4 +1,4 @@
-//! [`Writer`]: the task that copies the changed pages of the working copy to the store. Callers that wait share one commit.
+//! The task that copies the changed pages of the working copy to the store. Callers that wait share one commit.
 //!
 //! Only this task makes SQLite checkpoint. The write-ahead log therefore names every page that has changed, and the database file
 //! stays the same while its pages are read.
@@ -6,6 +6,7 @@ use super::format::{Head, Page};
 use super::layout::{Layout, SEGMENT_PAGES};
 use super::{SEGMENTS_AT_ONCE, StoredJournal, blocking, unavailable, wal_path};
 use crate::Error;
+use crate::saver::{Reply, Saver};
 use futures::{StreamExt, TryStreamExt, stream};
 use sqlx::SqliteConnection;
 use std::collections::BTreeSet;
@@ -13,24 +14,14 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use storage_protocol::journal::JournalRequest;
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-type Reply = oneshot::Sender<Result<(), Error>>;
-
 /// The head and the layout that the store has of a working copy when its writer starts.
-pub(crate) struct Start {
+pub(super) struct Start {
     pub(super) head: Head,
     pub(super) layout: Layout,
-}
-
-#[derive(Clone)]
-pub(crate) struct Writer {
-    requests: mpsc::UnboundedSender<Reply>,
-    /// Cancelled when the journal is closed, or has another owner.
-    pub ended: CancellationToken,
-    tasks: TaskTracker,
 }
 
 struct Task {
@@ -46,43 +37,29 @@ struct Task {
     ended: CancellationToken,
 }
 
-impl Writer {
-    pub async fn start(
-        journal: StoredJournal,
-        connection: Arc<Mutex<SqliteConnection>>,
-        start: Option<Start>,
-    ) -> Result<Writer, Error> {
-        let file = Arc::new(File::open(&journal.path).map_err(unavailable)?);
-        let (Start { head, layout }, changed) = match start {
-            Some(start) => (start, BTreeSet::new()),
-            None => {
-                let sql = "SELECT page_size, page_count FROM pragma_page_size, pragma_page_count";
-                let (page_bytes, pages): (u32, Page) =
-                    sqlx::query_as(sql).fetch_one(&mut *connection.lock().await).await?;
-                (Start { head: Head::new(page_bytes), layout: Layout::default() }, (1..=pages).collect())
-            }
-        };
-        let (requests, waiting) = mpsc::unbounded_channel();
-        let writer = Writer { requests, ended: CancellationToken::new(), tasks: TaskTracker::new() };
-        let ended = || writer.ended.clone();
-        writer.tasks.spawn(ended().run_until_cancelled_owned(delete_leftovers(journal.clone(), head.clone())));
-        let task = Task { journal, connection, file, head, layout, changed, in_doubt: Vec::new(), ended: ended() };
-        writer.tasks.spawn(ended().run_until_cancelled_owned(task.run(waiting)));
-        writer.tasks.close();
-        Ok(writer)
-    }
-
-    /// Returns once the store has every transaction that has ended. The connection must not be locked.
-    pub async fn save(&self) -> Result<(), Error> {
-        let (reply, saved) = oneshot::channel();
-        _ = self.requests.send(reply);
-        saved.await.unwrap_or_else(|_| Err(unavailable("another replicator is taking over")))
-    }
-
-    pub async fn stop(&self) {
-        self.ended.cancel();
-        self.tasks.wait().await;
-    }
+/// Starts the task, and returns the handle through which the working copy saves its transactions.
+pub(super) async fn spawn(
+    journal: StoredJournal,
+    connection: Arc<Mutex<SqliteConnection>>,
+    start: Option<Start>,
+) -> Result<Saver, Error> {
+    let file = Arc::new(File::open(&journal.path).map_err(unavailable)?);
+    let (Start { head, layout }, changed) = match start {
+        Some(start) => (start, BTreeSet::new()),
+        None => {
+            let sql = "SELECT page_size, page_count FROM pragma_page_size, pragma_page_count";
+            let (page_bytes, pages): (u32, Page) = sqlx::query_as(sql).fetch_one(&mut *connection.lock().await).await?;
+            (Start { head: Head::new(page_bytes), layout: Layout::default() }, (1..=pages).collect())
+        }
+    };
+    let (requests, waiting) = mpsc::unbounded_channel();
+    let saver = Saver { requests, ended: CancellationToken::new(), tasks: TaskTracker::new() };
+    let ended = || saver.ended.clone();
+    saver.tasks.spawn(ended().run_until_cancelled_owned(delete_leftovers(journal.clone(), head.clone())));
+    let task = Task { journal, connection, file, head, layout, changed, in_doubt: Vec::new(), ended: ended() };
+    saver.tasks.spawn(ended().run_until_cancelled_owned(task.run(waiting)));
+    saver.tasks.close();
+    Ok(saver)
 }
 
 /// Deletes the segments that earlier owners have left behind. After an error, the next owner does that.
