@@ -27,6 +27,7 @@ use frame::roles::RoleNews;
 use isthmus_link::{Reason, Why};
 use isthmus_report::capability::Capability;
 use std::sync::Arc;
+use storage_core::identity::CaBundle;
 use storage_model::version::Version;
 use storage_model::wire::Fields;
 use storage_protocol::Body;
@@ -34,6 +35,17 @@ use storage_protocol::coordination::{Outcome, WritePreconditions};
 
 /// Returns whether frames of a link may be sent right now.
 pub type MaySend = Arc<dyn Fn() -> bool + Send + Sync>;
+
+/// An authenticated peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KnownPeer {
+    /// The peer's siteID.
+    pub site: String,
+    /// The name of the peer's Peer resource.
+    pub peer: String,
+    /// The CAs that may sign this peer's certificate, so that another peer's CA cannot impersonate it.
+    pub authority: CaBundle,
+}
 
 /// Which part of a version is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,13 +6,13 @@ mod pools;
 mod session;
 mod turns;
 
-use super::Receiver;
 use super::connection::{Ended, FrameReader, HANDSHAKE_MAX, SENDER_SILENCE_MAX, read_first_frame, write_first_frame};
 use super::frame::{self, Hello, Message, PIECES, PROTOCOL_VERSION, PoolRole, Windows};
 use super::pool::PoolReader;
 use super::pool::budget::WINDOW_BYTES_TOTAL;
 use super::socket::tune_for_distance;
 use super::visit::{self, Reception};
+use super::{KnownPeer, Receiver};
 use isthmus_report::capability::Capability;
 use pools::{Pools, Registration};
 use session::Session;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage_core::clock::Clock;
-use storage_core::identity::{self, CaBundle, Identity};
+use storage_core::identity::{self, Identity};
 use storage_core::listen::{ACCEPT_PAUSE, Activity, ConnectionSlots, OpenFileLimit, SlotLimits};
 use tokio::io::{AsyncRead, AsyncWrite, ReadHalf};
 use tokio::net::TcpListener;
@@ -74,17 +74,6 @@ impl Settings {
         let streams = (streams * 4).min(1 << 20);
         Windows { connection_bytes: connection_bytes * 4, stream_bytes: stream_bytes * 4, streams }
     }
-}
-
-/// An authenticated peer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KnownPeer {
-    /// The peer's siteID.
-    pub site: String,
-    /// The name of the peer's Peer resource.
-    pub peer: String,
-    /// The CAs that may sign this peer's certificate, so that another peer's CA cannot impersonate it.
-    pub authority: CaBundle,
 }
 
 /// Looks up a peer by the URI in its certificate. Returns `None` if no active Peer resource matches or the peer is suspended.

@@ -4,8 +4,8 @@
 //! A joining client has no trusted certificate yet. Instead, both sides prove that they know a shared secret, bound to
 //! this TLS connection (channel binding, `Visitor::channel`). All other requests require an authenticated peer. A
 //! [`Reception`], implemented in `setup/reception.rs`, handles the requests.
+use super::KnownPeer;
 use super::connection::HANDSHAKE_MAX;
-use super::server::KnownPeer;
 use async_trait::async_trait;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

@@ -7,9 +7,10 @@ use isthmus_backend::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBat
 use isthmus_link::project::Projection;
 use isthmus_link::reconcile::Difference;
 use isthmus_link::{Reason, Why};
+use isthmus_peer::KnownPeer;
 use isthmus_peer::client::{Dial, PeerClient, Target};
 use isthmus_peer::frame::reconcile::{Answer, Question};
-use isthmus_peer::server::{Counters, KnownPeer, Server, Settings};
+use isthmus_peer::server::{Counters, Server, Settings};
 use isthmus_peer::{Ack, Incoming, Receiver};
 use isthmus_replicator::outbound::compare::answer::answer;
 use isthmus_replicator::outbound::compare::reconcile::{self, Sides};

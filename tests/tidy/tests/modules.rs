@@ -30,7 +30,6 @@ const PURE: &[&str] = &[
 
 /// The top-level modules that are still in a cycle, by crate. Do not add to these.
 const CYCLES: &[(&str, &str)] = &[
-    ("src/peer/src", "server visit"),
     (
         "storage-engine/drive/src",
         "commit compaction deadline descriptors disk floor folder index interface local log open queue \

@@ -1,5 +1,5 @@
 //! The connection pools that peers have opened at this listener, and the limit on their members.
-use super::KnownPeer;
+use crate::KnownPeer;
 use crate::connection::HANDSHAKE_MAX;
 use crate::pool::budget::{Budget, MEMBERS_MAX};
 use crate::pool::{Pool, PoolReader, PoolWriter};

@@ -5,7 +5,7 @@
 //! credit is returned once the store has consumed them. Authorization is left to the receiver.
 use super::pools::Owner;
 use super::turns::Turns;
-use super::{KnownPeer, Refusal, Server};
+use super::{Refusal, Server};
 use crate::connection::{
     self, CALLS_MAX, Ended, FrameReader, Outbox, Outgoing, PING_INTERVAL, POOLED_BODIES_PER_PRIORITY,
     POOLED_OUTBOX_BYTES, POOLED_READS_MAX, Window,
@@ -15,7 +15,7 @@ use crate::frame::reconcile::Answer;
 use crate::frame::{Frame, Hello, Message, PADDING, Put, PutBody, Windows, compress, old_release};
 use crate::ordered::{Slot, take_slot};
 use crate::pool::Pool;
-use crate::{Ack, Incoming};
+use crate::{Ack, Incoming, KnownPeer};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use isthmus_link::planted::{self, Planted};

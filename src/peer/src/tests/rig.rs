@@ -1,6 +1,7 @@
 //! Fixtures for peer protocol tests: a listening site, certificates, a receiver, a relay and request bodies.
+use crate::KnownPeer;
 use crate::client::{Connection, Dial, Error, PeerClient, Target};
-use crate::server::{Counters, KnownPeer, Server, Settings};
+use crate::server::{Counters, Server, Settings};
 use crate::{Ack, Incoming, Outgoing, Receiver};
 use bytes::Bytes;
 use futures::StreamExt;
