@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_drive::interface::{
-    Drive, DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, SlotSource,
+    Drive, DriveMaintenance, DriveMirror, DriveRequests, JoinPlan, Probe, RequestError, ShardStream, SlotSource,
 };
-use storage_drive::slot::{JoinPlan, SlotState};
+use storage_drive::slot::SlotState;
 use storage_drive::{
     Count, DriveSlot, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions, OpenError,
 };

@@ -7,7 +7,7 @@ pub use topology::{NodePool, NodeSet, Topology, pool_of, position_of};
 
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
-use storage_drive::open::DRIVES_MAX;
+use storage_drive::DRIVES_MAX;
 use storage_model::quorum::{Quorum, SetQuorum};
 use storage_object::pools::{PoolId, SETS_MAX, split_into_sets};
 

@@ -3,6 +3,8 @@
 //! It uses group commit. It takes all queued requests, evaluates each against the index and the earlier changes of the
 //! batch, writes them together, syncs once, and then replies. There is no batching timer, so a lone request never waits
 //! for others.
+pub mod queue;
+
 use super::Error;
 use super::count::BucketCounts;
 use super::disk::{Disk, is_full};
@@ -10,15 +12,16 @@ use super::floor::entry_bytes;
 use super::index::key::IndexedKey;
 use super::index::table::RowChanges;
 use super::index::{Index, Staged};
+use super::interface::weight;
 use super::log::records::{LARGE_SHARD_BYTES, Records};
 use super::log::segment::{self, LogEntry, ShardPlaces};
 use super::log::{self, CommitLog};
 use super::membership::{Members, Membership};
-use super::queue::Inbox;
 use super::reclaim::ReclaimMessage;
 use super::space::Space;
 use super::state::{CLOSED, DriveState};
 use super::superblock::Superblock;
+use queue::Inbox;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -534,16 +537,6 @@ fn began_above(request: &DriveRequest, floor: Ballot) -> bool {
         DriveOp::Accept { record, .. } | DriveOp::Forward { record, .. } => record.ballot > floor,
         DriveOp::Fence { ballot, .. } => *ballot > floor,
         _ => false,
-    }
-}
-
-/// Returns the total size in bytes of the inline shards in a request.
-pub fn weight(request: &DriveRequest) -> usize {
-    match &request.op {
-        DriveOp::Accept { shards, .. } | DriveOp::Forward { shards, .. } | DriveOp::Insert { shards, .. } => {
-            shards.iter().map(|(_, bytes)| bytes.len()).sum()
-        }
-        _ => 0,
     }
 }
 

@@ -1,5 +1,5 @@
 //! File descriptor limits: how many files the process, and each of its drives, may keep open.
-use super::open::DRIVES_MAX;
+use super::DRIVES_MAX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -4,23 +4,22 @@ use super::disk::{Directory, Disk};
 use super::index::home::IndexHome;
 use super::index::lsm::LsmTree;
 use super::index::table::RowTable;
-use super::interface::{Drive, LocalSource, SlotSource};
+use super::interface::{Drive, JoinPlan, SlotSource};
+use super::local::LocalSource;
 use super::local::{LocalDrive, SharedByDrives};
+use super::lock::{LOCK, lock};
 use super::parallel::Straggler;
 use super::planted::{self, Planted};
-use super::slot::JoinPlan;
 use super::superblock::{Superblock, Unreadable};
 use super::{Members, Membership, OpenError, index, mounts};
 use crate::entropy;
 use parking_lot::Mutex;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The file whose lock says that a process uses the drive. Probes write to it, and its content has no meaning.
-pub(crate) const LOCK: &str = "lock";
 /// The subdirectory that keeps the files of a damaged drive until its replacement has been rebuilt.
 const SET_ASIDE: &str = "replaced";
 /// The files and directories that make up a drive. The superblocks come last, so that a drive that was only partly
@@ -283,16 +282,5 @@ pub fn inspect(dir: &Path) -> Result<Superblock, OpenError> {
         Err(Unreadable::Version(found)) => Err(OpenError::UnknownFormat { dir: dir.to_path_buf(), found }),
         Err(Unreadable::Torn(why)) => Err(OpenError::Damaged { dir: dir.to_path_buf(), why }),
         Err(Unreadable::Io(source)) => Err(io(source)),
-    }
-}
-
-/// Locks the directory for this process. The operating system releases the lock when the process exits.
-pub fn lock(dir: &Path) -> Result<Arc<File>, OpenError> {
-    let io = |source| OpenError::Io { dir: dir.to_path_buf(), source };
-    let file = File::options().create(true).truncate(false).write(true).open(dir.join(LOCK)).map_err(io)?;
-    match file.try_lock() {
-        Ok(()) => Ok(Arc::new(file)),
-        Err(TryLockError::WouldBlock) => Err(OpenError::Busy { dir: dir.to_path_buf() }),
-        Err(TryLockError::Error(source)) => Err(io(source)),
     }
 }

@@ -8,9 +8,6 @@
 //!
 //! The store holds each drive as a [`Drive`], which combines them. A default body only ever declines or fails,
 //! because a drive that inherited any other would report a promise that it never made.
-use crate::local::LocalDrive;
-use crate::slot::JoinPlan;
-use crate::superblock::Superblock;
 use crate::{
     Count, DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions, OpenError,
 };
@@ -19,7 +16,7 @@ use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
 use storage_model::quorum::forget::DeletedVersion;
-use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
+use storage_model::quorum::participant::{DriveOp, DriveReply, DriveRequest, KeyView};
 use storage_model::record::description::ErasedKeys;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Ballot, Hlc, VersionId};
@@ -320,21 +317,30 @@ pub trait SlotSource: Send + Sync + 'static {
     fn announce(&self, incarnation: Uuid);
 }
 
-/// Storage whose drive runs in this process, so that a node can offer it to the other nodes. Its methods may block.
-pub trait LocalSource: SlotSource {
-    /// Reads the superblock without opening the drive.
-    ///
-    /// # Errors
-    /// There is no intact drive.
-    fn superblock(&self) -> Result<Superblock, OpenError>;
-    /// Opens the existing drive, like [`SlotSource::open`].
-    ///
-    /// # Errors
-    /// As [`SlotSource::open`].
-    fn open_local(&self) -> Result<LocalDrive, OpenError>;
-    /// Formats a new drive, like [`SlotSource::make`].
-    ///
-    /// # Errors
-    /// As [`SlotSource::make`].
-    fn make_local(&self, plan: JoinPlan) -> Result<LocalDrive, OpenError>;
+/// The parameters with which a new drive joins an existing store.
+#[derive(Clone, Copy, Debug)]
+pub struct JoinPlan {
+    pub incarnation: Uuid,
+    /// The epoch in which the drive joins. The epoch is a counter that increases with each new drive, and drives refuse
+    /// operations that began in an earlier one.
+    pub epoch: u64,
+    /// A ballot that is higher than every ballot of an earlier epoch. The new drive refuses write attempts up to it.
+    pub floor: Ballot,
+    /// The highest ballot that a previous drive in this slot can have accepted.
+    pub vacant_above: Ballot,
+}
+
+/// Returns the maintenance operations of a drive, for a caller that cannot do without them.
+pub(crate) fn maintenance_of(drive: &dyn Drive) -> Result<&dyn DriveMaintenance, Error> {
+    drive.maintenance().ok_or_else(|| Error::Offline { slot: drive.slot(), why: "another process maintains it".into() })
+}
+
+/// Returns the total size in bytes of the inline shards in a request.
+pub fn weight(request: &DriveRequest) -> usize {
+    match &request.op {
+        DriveOp::Accept { shards, .. } | DriveOp::Forward { shards, .. } | DriveOp::Insert { shards, .. } => {
+            shards.iter().map(|(_, bytes)| bytes.len()).sum()
+        }
+        _ => 0,
+    }
 }

@@ -11,7 +11,7 @@
 //!   `membership` records whether a drive counts towards quorum.
 //! - Hung drives: `deadline` bounds the requests to the drive in a slot, and `parallel` bounds the wait for a drive at
 //!   startup.
-//! - Writes: the `commit` thread takes requests from the `queue`, and writes the `log` and the `index` derived from it.
+//! - Writes: the `commit` thread takes requests from its queue, and writes the `log` and the `index` derived from it.
 //! - Free space: `reclaim` deletes unreferenced shards, and `compaction` frees log segments.
 //! - Tests: `storage_test_support::memory` runs the same drive on in-memory files, to simulate power loss.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
@@ -31,6 +31,7 @@ pub mod index;
 pub mod interface;
 pub mod listeners;
 pub mod local;
+pub mod lock;
 pub mod log;
 pub mod membership;
 pub mod mounts;
@@ -39,7 +40,6 @@ pub mod parallel;
 pub mod permissions;
 pub mod planted;
 pub mod progress;
-pub mod queue;
 pub mod reclaim;
 pub mod shard;
 pub mod slot;
@@ -67,6 +67,9 @@ use uuid::Uuid;
 /// starts again when the drive is formatted.
 pub type Lsn = u64;
 
+/// The maximum number of drives in an erasure set.
+pub const DRIVES_MAX: usize = 16;
+
 /// The longest pause of background work, whose pauses are a multiple of a step's duration. One stalled step could
 /// otherwise stop it for hours.
 pub const REST_MAX: std::time::Duration = std::time::Duration::from_mins(1);
@@ -86,6 +89,17 @@ pub enum Error {
     /// Data on the drive fails its checksum.
     #[error("drive {slot} has corrupt data: {what}")]
     Corrupt { slot: usize, what: String },
+}
+
+/// Why a drive did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum DriveStartError {
+    #[error(transparent)]
+    Index(#[from] index::Error),
+    #[error(transparent)]
+    Log(#[from] log::recover::Error),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
 }
 
 /// One change to a bucket, as found in one drive's log.

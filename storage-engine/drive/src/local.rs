@@ -3,31 +3,35 @@
 //! At startup it replays the log, removes orphaned shard files and starts the committer thread. It then queues writes
 //! for the committer and serves reads itself. Protocol decisions are left to the committer
 //! ([`storage_model::quorum::participant`]).
-use super::commit::{CommitJob, CommitMessage, Committer, KeyCache, Promises, weight};
+use super::commit::queue::{Ended, Queue, queue};
+use super::commit::{CommitJob, CommitMessage, Committer, KeyCache, Promises};
 use super::count::{BucketCounts, Count};
 use super::deadline::empty_read;
 use super::disk::{Disk, SHORT_READ_BYTES};
 use super::floor::FloorMessage;
 use super::index::table::RowTable;
 use super::index::{self, Index, Locator};
-use super::interface::{Drive, DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream};
+use super::interface::{
+    Drive, DriveMaintenance, DriveMirror, DriveRequests, JoinPlan, Probe, RequestError, ShardStream, SlotSource, weight,
+};
 use super::log::usage::SegmentUsage;
 use super::log::{self, CommitLog, LogLayout, SEGMENT_BYTES, recover};
 use super::membership::{Members, Membership};
 use super::planted::{self, Planted};
 use super::progress::Progress;
-use super::queue::{Ended, Queue, queue};
 use super::shard::{OrphanSearch, ShardFiles, shard_name};
 use super::space::Space;
 use super::state::{CLOSED, DriveState};
 use super::superblock::Superblock;
-use super::{DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, OlderVersions, mounts};
+use super::{
+    DriveStartError, DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, OlderVersions, OpenError,
+    mounts,
+};
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -106,17 +110,6 @@ impl Default for SharedByDrives {
             last_space: Arc::default(),
         }
     }
-}
-
-/// Why a drive did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum DriveStartError {
-    #[error(transparent)]
-    Index(#[from] index::Error),
-    #[error(transparent)]
-    Log(#[from] recover::Error),
-    #[error(transparent)]
-    Io(#[from] io::Error),
 }
 
 /// A function that opens the index's table. With `true`, it first deletes the existing index.
@@ -657,4 +650,23 @@ impl Drop for OfflineOnDrop<'_> {
     fn drop(&mut self) {
         self.0.go_offline(CLOSED);
     }
+}
+
+/// Storage whose drive runs in this process, so that a node can offer it to the other nodes. Its methods may block.
+pub trait LocalSource: SlotSource {
+    /// Reads the superblock without opening the drive.
+    ///
+    /// # Errors
+    /// There is no intact drive.
+    fn superblock(&self) -> Result<Superblock, OpenError>;
+    /// Opens the existing drive, like [`SlotSource::open`].
+    ///
+    /// # Errors
+    /// As [`SlotSource::open`].
+    fn open_local(&self) -> Result<LocalDrive, OpenError>;
+    /// Formats a new drive, like [`SlotSource::make`].
+    ///
+    /// # Errors
+    /// As [`SlotSource::make`].
+    fn make_local(&self, plan: JoinPlan) -> Result<LocalDrive, OpenError>;
 }

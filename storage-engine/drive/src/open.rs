@@ -7,13 +7,13 @@ mod format;
 
 use super::folder::{DriveFolder, FoundDrive, LateStep, SetLayout, find};
 use super::interface::Drive;
-use super::local::{DriveStartError, LocalDrive, SharedByDrives};
+use super::local::{LocalDrive, SharedByDrives};
 use super::log::recover;
 use super::membership::{LogPlaces, Members, merge_members};
 use super::parallel::run_all;
 use super::slot::DriveSlot;
 use super::superblock::{FIRST_CLUSTER_EPOCH, NEWEST_VERSION, Superblock};
-use super::{index, mounts, progress};
+use super::{DRIVES_MAX, DriveStartError, index, mounts, progress};
 use crate::entropy;
 use std::error::Error;
 use std::io;
@@ -24,9 +24,6 @@ use storage_model::quorum::Quorum;
 use uuid::Uuid;
 
 pub use format::{check_new_directories, format_sets};
-
-/// The maximum number of drives in an erasure set.
-pub const DRIVES_MAX: usize = 16;
 
 /// How long a start waits for the remaining drives once a write quorum is ready.
 const WRITABLE_GRACE: Duration = Duration::from_secs(3);

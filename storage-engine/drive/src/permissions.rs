@@ -34,7 +34,7 @@ pub fn create_files_for_group() {
 
 /// Whether a directory has a drive that another user has created.
 pub fn is_drive_of_another_user(dir: &Path) -> bool {
-    fs::metadata(dir.join(super::folder::LOCK)).is_ok_and(|lock| !is_owned(&lock))
+    fs::metadata(dir.join(super::lock::LOCK)).is_ok_and(|lock| !is_owned(&lock))
 }
 
 /// Gives a file that is meant for other programs the mode that it would have with the inherited umask.

@@ -8,8 +8,8 @@ pub(crate) use orphans::OrphanSearch;
 
 use super::Error;
 use super::disk::{self, DIRECT_BYTES, Disk};
-use super::folder::LOCK;
 use super::interface::ShardStream;
+use super::lock::LOCK;
 use super::state::DriveState;
 use bytes::Bytes;
 use std::io;

@@ -5,6 +5,7 @@
 use super::deadline::{Kind, WatchedDrive};
 use super::interface::{
     Drive, DriveMaintenance, DriveMirror, DriveRequests, OrderLease, Probe, RequestError, ShardStream, SlotSource,
+    maintenance_of,
 };
 use super::membership::Membership;
 use super::planted::{self, Planted};
@@ -22,19 +23,6 @@ use storage_model::record::{BucketId, Record};
 use storage_model::version::{Ballot, Hlc, VersionId};
 use tokio::sync::{Mutex, Notify, watch};
 use uuid::Uuid;
-
-/// The parameters with which a new drive joins an existing store.
-#[derive(Clone, Copy, Debug)]
-pub struct JoinPlan {
-    pub incarnation: Uuid,
-    /// The epoch in which the drive joins. The epoch is a counter that increases with each new drive, and drives refuse
-    /// operations that began in an earlier one.
-    pub epoch: u64,
-    /// A ballot that is higher than every ballot of an earlier epoch. The new drive refuses write attempts up to it.
-    pub floor: Ballot,
-    /// The highest ballot that a previous drive in this slot can have accepted.
-    pub vacant_above: Ballot,
-}
 
 /// The stage of healing for a drive that is not known to be in sync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -430,9 +418,4 @@ impl DriveMaintenance for DriveSlot {
             maintenance.close().await;
         }
     }
-}
-
-/// Returns the maintenance operations of a drive, for a caller that cannot do without them.
-pub(crate) fn maintenance_of(drive: &dyn Drive) -> Result<&dyn DriveMaintenance, Error> {
-    drive.maintenance().ok_or_else(|| Error::Offline { slot: drive.slot(), why: "another process maintains it".into() })
 }

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use storage_drive::interface::{
-    Drive, DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, SlotSource,
+    Drive, DriveMaintenance, DriveMirror, DriveRequests, JoinPlan, Probe, RequestError, ShardStream, SlotSource,
 };
-use storage_drive::slot::JoinPlan;
 use storage_drive::{Count, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions, OpenError};
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};

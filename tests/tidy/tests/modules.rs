@@ -30,11 +30,7 @@ const PURE: &[&str] = &[
 
 /// The top-level modules that are still in a cycle, by crate. Do not add to these.
 const CYCLES: &[(&str, &str)] = &[
-    (
-        "storage-engine/drive/src",
-        "commit compaction deadline descriptors disk floor folder index interface local log open queue \
-         reclaim shard slot space superblock",
-    ),
+    ("storage-engine/drive/src", "commit compaction floor local reclaim"),
     (
         "storage-engine/s3/src",
         "admin bucket catalogue error forward handler minio object remote_upload request security server serving",

@@ -135,7 +135,7 @@ impl Place {
             return Ok(());
         }
         durable::create_dir_all(&self.path)?;
-        let _lock = folder::lock(&self.path).map_err(io::Error::other)?;
+        let _lock = storage_drive::lock::lock(&self.path).map_err(io::Error::other)?;
         let SetLayout { store, drives, parity } = self.set.on_disk(store);
         let mut block = Superblock::new(store, entropy::id(), entropy::id(), self.slot as u8, drives, parity);
         block.store(&disk::Directory::new(&self.path))

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use storage_drive::commit::weight;
+use storage_drive::interface::weight;
 use storage_drive::interface::{
     Drive, DriveMaintenance, DriveMirror, DriveRequests, OrderLease, Probe, RequestError, ShardStream,
 };

@@ -15,7 +15,8 @@ use storage_cluster::drives::{ClusterDrives, DriveHost, Fence, Placement, ShardD
 use storage_core::clock::{Clock, SystemClock};
 use storage_drive::entropy;
 use storage_drive::folder::SetLayout;
-use storage_drive::interface::{DriveMirror, DriveRequests, LocalSource};
+use storage_drive::interface::{DriveMirror, DriveRequests};
+use storage_drive::local::LocalSource;
 use storage_drive::local::SharedByDrives;
 use storage_drive::superblock::Superblock;
 use storage_model::quorum::SetQuorum;

@@ -1,10 +1,9 @@
 //! [`WatchedDrive`]: a drive whose requests, shard streams and maintenance calls all have deadlines.
 use super::{Kind, Monitor};
-use crate::commit::weight;
+use crate::interface::weight;
 use crate::interface::{
-    Drive, DriveMaintenance, DriveMirror, DriveRequests, OrderLease, Probe, RequestError, ShardStream,
+    Drive, DriveMaintenance, DriveMirror, DriveRequests, OrderLease, Probe, RequestError, ShardStream, maintenance_of,
 };
-use crate::slot::maintenance_of;
 use crate::{Count, DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions};
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -1,9 +1,11 @@
 //! Formats the drives of a new pool, after checking that their directories can be used.
 use super::{OpenError, OpenedStore, folders};
 use crate::disk::{Directory, Disk};
-use crate::folder::{FoundDrive, LOCK, SetLayout, holds_drive, inspect, lock};
+use crate::folder::{FoundDrive, SetLayout, holds_drive, inspect};
 use crate::interface::Drive;
 use crate::local::SharedByDrives;
+use crate::lock::LOCK;
+use crate::lock::lock;
 use crate::slot::DriveSlot;
 use crate::superblock::Superblock;
 use crate::{entropy, mounts};

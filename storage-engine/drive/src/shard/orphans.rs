@@ -3,9 +3,9 @@
 //! It looks up each new file, and makes one pass in small steps over the files that were there when the drive was opened.
 use super::write::UNCHECKED_MAX;
 use super::{ShardFiles, shard_name};
+use crate::DriveStartError as Error;
 use crate::disk::Disk;
 use crate::index::Index;
-use crate::local::DriveStartError as Error;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 

@@ -1,6 +1,6 @@
 //! Splits the drives of a pool into equal erasure sets. Pure.
 use super::SETS_MAX;
-use storage_drive::open::DRIVES_MAX;
+use storage_drive::DRIVES_MAX;
 
 /// The fewest drives in each of several sets, and the fewest nodes that a set spans if the pool has as many.
 const WIDTH_MIN: usize = 4;

@@ -3,7 +3,7 @@ use super::Settings;
 use super::problem::Problems;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
-use storage_drive::open::DRIVES_MAX;
+use storage_drive::DRIVES_MAX;
 use storage_object::pools::{PoolId, SETS_MAX, SetId, split_into_sets};
 
 /// The most drives in a pool.

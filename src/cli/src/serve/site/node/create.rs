@@ -78,7 +78,7 @@ pub(super) fn convert(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
     again::check(args, dir, &file, typed)?;
     let members = members_from_here(args)?;
     let all = &settings.store.drives;
-    let is_one_set = settings.store.pools.is_empty() && all.len() <= storage_drive::open::DRIVES_MAX;
+    let is_one_set = settings.store.pools.is_empty() && all.len() <= storage_drive::DRIVES_MAX;
     let remedy = "replicate it to a new site";
     ensure!(is_one_set, "cannot convert a site that has store.pools or several erasure sets; {remedy}");
     let (drives, nodes) = (all.len(), members.len());

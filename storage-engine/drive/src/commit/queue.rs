@@ -3,7 +3,7 @@
 //! A thread that is woken often preempts the thread that woke it. If the committer were woken for every request, it
 //! would sync each one separately although more are about to arrive. It is therefore woken after the async thread has
 //! run its ready tasks, which on an idle store is immediately.
-use super::commit::CommitMessage;
+use super::CommitMessage;
 use parking_lot::{Condvar, Mutex};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
