@@ -196,7 +196,7 @@ pub(super) fn is_replication_metrics(method: &Method, uri: &Uri, path: &str) -> 
     uri.query().is_some_and(|query| query.starts_with("replication-metrics"))
         && method == Method::GET
         && uri.path() == path
-        && !super::request::text::has_key(path)
+        && !super::text::has_key(path)
 }
 
 /// Builds the request to verify. `mc` sends an empty body in chunked encoding, but `s3s` requires a length.

@@ -18,9 +18,9 @@ use super::handler::{S3Handler, owner, timestamp};
 use super::minio::compatibility::{self, LikeMinio};
 use super::minio::unsupported::{DELETE_VERSIONS, FORCE_CREATE, FORCE_DELETE, is_set};
 use super::object::acl::NewBucketAccess;
-use super::request::text;
 use super::security::access::sender;
 use super::security::audit::delete_author;
+use super::text;
 use crate::object::tag;
 use s3s::dto::{
     Bucket, BucketLocationConstraint, BucketVersioningStatus, CreateBucketInput, CreateBucketOutput, DeleteBucketInput,

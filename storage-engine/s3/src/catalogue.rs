@@ -1,12 +1,6 @@
-//! Lists the S3 operations that have a handler and the policy actions that they require, for the generated reference.
-use super::HANDLED_INPUTS;
+//! Lists the policy actions that the S3 operations require, for the generated reference.
 use super::security::access::needs::{Target, needs};
 use hyper::header::{HeaderName, HeaderValue};
-
-/// The names of the operations that have a handler, such as `PutObject`.
-pub fn operation_names() -> impl Iterator<Item = &'static str> {
-    HANDLED_INPUTS.iter().map(|input| input.trim_end_matches("Input"))
-}
 
 /// The policy actions that are checked before a request with this version ID and these headers reaches its handler.
 ///

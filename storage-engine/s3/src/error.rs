@@ -1,6 +1,8 @@
 //! Maps errors of the object layer to S3 error codes, HTTP statuses and response headers.
-use super::request::withheld::WrongSize;
-use super::server::budget::NoMemory;
+mod body;
+
+pub use body::{NoMemory, WrongSize};
+
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{HeaderMap, StatusCode};
 use s3s::{S3Error, S3ErrorCode, s3_error};
@@ -134,7 +136,7 @@ fn object_lock_message(why: GuardRefusal) -> String {
         GuardRefusal::Governance { until_millis } => ("governance", until_millis, BYPASS),
         GuardRefusal::Hold => return why.to_string(),
     };
-    format!("the version is under {mode} retention until {}{remedy}", super::request::text::date(until_millis))
+    format!("the version is under {mode} retention until {}{remedy}", super::text::date(until_millis))
 }
 
 /// Formats a master key error as a complete sentence.

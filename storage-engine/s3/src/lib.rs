@@ -19,6 +19,7 @@ mod object;
 mod request;
 mod security;
 mod server;
+mod text;
 
 pub mod admin;
 pub mod direct;
@@ -304,4 +305,9 @@ operations! {
     list_bucket_metrics_configurations(ListBucketMetricsConfigurationsInput) -> ListBucketMetricsConfigurationsOutput = request_metrics::list(request.input).map(plain);
     put_bucket_metrics_configuration(PutBucketMetricsConfigurationInput) -> PutBucketMetricsConfigurationOutput = request_metrics::set(request.input).map(empty);
     delete_bucket_metrics_configuration(DeleteBucketMetricsConfigurationInput) -> DeleteBucketMetricsConfigurationOutput = request_metrics::clear(request.input).map(empty);
+}
+
+/// The names of the operations that have a handler, such as `PutObject`.
+pub fn operation_names() -> impl Iterator<Item = &'static str> {
+    HANDLED_INPUTS.iter().map(|input| input.trim_end_matches("Input"))
 }

@@ -10,5 +10,4 @@ mod overrides;
 pub(super) mod supported;
 #[cfg(test)]
 mod tests;
-pub(super) mod text;
 pub(super) mod withheld;

@@ -1,6 +1,7 @@
 //! Generates the table of S3 operations from the engine's handlers and from the function that authorizes requests.
 use super::{code_list, table};
-use storage_s3::catalogue::{operation_names, required_actions};
+use storage_s3::catalogue::required_actions;
+use storage_s3::operation_names;
 
 /// Operations that authorize each bucket or key themselves, with the actions that they check.
 const SELF_AUTHORIZING: [(&str, &str); 3] = [

@@ -33,7 +33,7 @@ const CYCLES: &[(&str, &str)] = &[
     ("storage-engine/drive/src", "commit compaction floor local reclaim"),
     (
         "storage-engine/s3/src",
-        "admin bucket catalogue error forward handler minio object remote_upload request security server serving",
+        "admin bucket forward handler minio object remote_upload request security server serving",
     ),
 ];
 

@@ -2,7 +2,7 @@
 //!
 //! Source: Amazon S3 API Reference, PutBucketCors; User Guide, "Elements of a CORS configuration".
 use crate::handler::S3Handler;
-use crate::request::text::{from_xml, printable, to_xml};
+use crate::text::{from_xml, printable, to_xml};
 use s3s::dto::{CORSConfiguration, DeleteBucketCorsInput, GetBucketCorsInput, GetBucketCorsOutput, PutBucketCorsInput};
 use s3s::{S3Result, s3_error};
 use storage_object::DocumentKind;

@@ -10,8 +10,8 @@ pub use writer::InventoryWriter;
 
 use super::named;
 use crate::handler::S3Handler;
-use crate::request::text::printable_document;
 use crate::security::access::sender;
+use crate::text::printable_document;
 use author::Author;
 use s3s::{S3Request, S3Result, dto, s3_error};
 use serde::{Deserialize, Serialize};

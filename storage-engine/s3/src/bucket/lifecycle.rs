@@ -4,7 +4,7 @@
 //! Source: Amazon S3 API Reference, PutBucketLifecycleConfiguration; User Guide, "Lifecycle configuration elements".
 use crate::handler::S3Handler;
 use crate::object::read::http_date;
-use crate::request::text::{self, from_xml, to_xml};
+use crate::text::{self, from_xml, to_xml};
 use hyper::header::HeaderValue;
 use s3s::dto::{
     BucketLifecycleConfiguration, DeleteBucketLifecycleInput, ExpirationStatus, GetBucketLifecycleConfigurationInput,

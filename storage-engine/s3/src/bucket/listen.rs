@@ -4,8 +4,8 @@
 //! `s3s` rejects that parameter, so it is renamed. `s3s` then routes the request as a listing, and the response body is
 //! replaced with the event stream.
 use crate::handler::S3Handler;
-use crate::request::text::{has_parameter, query_pairs};
 use crate::security::access::ongoing::{self, RequestContext};
+use crate::text::{has_parameter, query_pairs};
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt};
 use http_body_util::StreamBody;

@@ -3,7 +3,7 @@
 //! Source: Amazon S3 API Reference, PutBucketNotificationConfiguration; User Guide, "Configuring event notifications using
 //! object key name filtering".
 use crate::handler::S3Handler;
-use crate::request::text::printable_document;
+use crate::text::printable_document;
 use s3s::dto::{
     FilterRule, FilterRuleName, GetBucketNotificationConfigurationInput, GetBucketNotificationConfigurationOutput,
     LambdaFunctionConfiguration, NotificationConfiguration, NotificationConfigurationFilter,

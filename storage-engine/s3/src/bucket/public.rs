@@ -4,7 +4,7 @@
 //! Source: Amazon S3 User Guide, "Blocking public access to your Amazon S3 storage".
 use crate::error::custom;
 use crate::handler::S3Handler;
-use crate::request::text::{from_xml, to_xml};
+use crate::text::{from_xml, to_xml};
 use hyper::StatusCode;
 use s3s::S3Result;
 use s3s::dto::{

@@ -7,7 +7,7 @@ pub mod wanted;
 pub use change::{clear, set};
 
 use crate::handler::S3Handler;
-use crate::request::text::printable_document;
+use crate::text::printable_document;
 use hyper::header::USER_AGENT;
 use s3s::{S3Request, S3Result, dto, s3_error};
 use storage_object::{Destination, ObjectFilter, OpenedVersion};

@@ -4,8 +4,8 @@
 //! Source: Amazon S3 API Reference, `PutBucketMetricsConfiguration`.
 use super::named;
 use crate::handler::S3Handler;
-use crate::request::text::printable_document;
 use crate::security::rules::BucketRules;
+use crate::text::printable_document;
 use hyper::body::Body as _;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method};

@@ -3,7 +3,7 @@
 //! [`FIELDS`] and [`DOCUMENTS`] list the settings, and `form` validates the configurations among them.
 use super::provision::settings::{BucketSettings, Copyable, EncryptionSetting, RetentionSetting};
 use crate::handler::S3Handler;
-use crate::request::text::from_xml;
+use crate::text::from_xml;
 use anyhow::{Context, bail, ensure};
 use s3s::dto::PublicAccessBlockConfiguration;
 use serde_json::json;

@@ -12,7 +12,7 @@ use crate::object::multipart::part_number;
 use crate::object::{acl, encryption, lock, storage_class, write};
 use crate::request::checksum::show_checksums;
 use crate::request::options::add;
-use crate::request::text::{query, to_xml};
+use crate::text::{query, to_xml};
 use hyper::{HeaderMap, Method};
 use s3s::dto::{CopyObjectInput, CopyObjectResult, ETag, UploadPartCopyInput};
 use s3s::{S3Result, s3_error};

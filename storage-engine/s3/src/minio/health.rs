@@ -1,7 +1,7 @@
 //! MinIO's health URLs, which probes, load balancers and `mc ready` request without credentials.
 use super::availability::Availability;
 use super::response;
-use crate::request::text::has_parameter;
+use crate::text::has_parameter;
 use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, Method, StatusCode, Uri};
 use s3s::HttpResponse;

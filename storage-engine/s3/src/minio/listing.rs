@@ -1,7 +1,7 @@
 //! MinIO's `metadata=true`, which adds each object's metadata and tags to a listing. Permission to list does not reveal
 //! them, so they are authorized per object.
-use crate::request::text::{query, query_pairs};
 use crate::security::access::{Sender, sender};
+use crate::text::{query, query_pairs};
 use hyper::Uri;
 use hyper::http::Extensions;
 use std::collections::BTreeMap;

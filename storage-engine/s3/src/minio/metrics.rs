@@ -1,7 +1,7 @@
 //! Renders the store's state under the names of MinIO's version 2 metrics. A value that is not known is left out.
 use super::availability::Availability;
 use super::health::{self, HealthCheck};
-use crate::catalogue::operation_names;
+use crate::operation_names;
 use std::sync::atomic::Ordering::Relaxed;
 use storage_object::cluster::NodeRole;
 use storage_object::pools::PoolState;

@@ -11,10 +11,10 @@ mod policy;
 mod response;
 mod signature;
 
-use crate::error::{self, custom};
+use crate::error::{self, WrongSize, custom};
 use crate::minio::compatibility;
 use crate::request::checksum::UPLOAD_BYTES_MAX;
-use crate::request::withheld::{UnsizedBody, WrongSize, data_of};
+use crate::request::withheld::{UnsizedBody, data_of};
 use crate::security::access::{Connection, Signed};
 use crate::security::auth::{RequestLabels, Secrets, SessionToken, check_headers};
 use crate::server::codec;

@@ -7,10 +7,10 @@ pub use rows::ListRows;
 use crate::bucket::listen;
 use crate::handler::{S3Handler, version_id};
 use crate::minio::listing::Details;
-use crate::request::text::{is_beyond_xml, printable};
 use crate::security::access::sender;
 use crate::security::rules::BucketRules;
 use crate::server::budget::{self, Need};
+use crate::text::{is_beyond_xml, printable};
 use storage_core::percent;
 use storage_object::{ListEntry, ListMarker, ListPage, ListQuery};
 

@@ -8,11 +8,11 @@ use crate::bucket::lifecycle;
 use crate::handler::{S3Handler, owner, timestamp, traced};
 use crate::remote_upload::RemoteUpload;
 use crate::request::checksum::{self, named_checksums, show_checksums};
-use crate::request::text::printable;
 use crate::security::access::{sender, write_options};
 use crate::server::budget::{self, Need};
 use crate::server::codec;
 use crate::server::host;
+use crate::text::printable;
 use hyper::http::Extensions;
 use s3s::dto::{
     AbortMultipartUploadInput, ChecksumAlgorithm, ChecksumType, CompleteMultipartUploadInput,

@@ -1,7 +1,7 @@
 //! The tagging operations for buckets and object versions, and the limits on tags.
 use crate::error::custom;
 use crate::handler::{S3Handler, traced, version_id};
-use crate::request::text;
+use crate::text;
 use hyper::StatusCode;
 use s3s::dto::{
     DeleteBucketTaggingInput, DeleteObjectTaggingInput, DeleteObjectTaggingOutput, GetBucketTaggingInput,

@@ -1,7 +1,8 @@
 //! Object bodies in requests and responses. A request body is accepted only if it arrives complete and valid. A small
 //! response body is sent in one write.
 use crate::error;
-use crate::server::budget::{self, Account, Need, NoMemory, SMALL_BYTES};
+use crate::error::NoMemory;
+use crate::server::budget::{self, Account, Need, SMALL_BYTES};
 use crate::server::download::Download;
 use crate::server::rates::throttled;
 use bytes::{Bytes, BytesMut};

@@ -4,9 +4,9 @@
 //! to the inner s3s service in one piece.
 use super::body::incoming;
 use super::checksum;
-use super::text::{bucket_of, has_key, has_parameter, parameter_names};
 use super::withheld::UnsizedBody;
 use crate::error;
+use crate::text::{bucket_of, has_key, has_parameter, parameter_names};
 use bytes::Bytes;
 use hyper::http::Extensions;
 use hyper::http::request::Parts;

@@ -3,7 +3,7 @@
 //! Proxies frame each request themselves. Caddy and Traefik omit `Content-Length: 0`, nginx omits `Expect`, and a proxy that
 //! buffers a body omits `Transfer-Encoding`. Some clients sign these headers. Each has only one possible value, and the signature is
 //! verified with that value, so a request that was signed with another one is still refused.
-use super::text::query_pairs;
+use crate::text::query_pairs;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT, HeaderValue, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
 

@@ -2,8 +2,8 @@
 //!
 //! Presigners put options into the query, and browser forms put them into fields. After the signature check both become headers, so
 //! the authorizer and the operation read the same value, and neither needs to know how it was sent.
-use super::text::{parameter_names, query_pairs};
 use crate::security::auth::check_headers;
+use crate::text::{parameter_names, query_pairs};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hyper::header::{CONTENT_LENGTH, HeaderName, HeaderValue};

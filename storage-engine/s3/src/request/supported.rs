@@ -35,7 +35,7 @@ pub fn check(context: &mut S3AccessContext<'_>, is_signed_in_header: bool) -> S3
 
     // `s3s` itself refuses most operations that it knows and that have no handler.
     let checked = request.check(context.uri());
-    let has_handler = || crate::catalogue::operation_names().any(|name| name == operation);
+    let has_handler = || crate::operation_names().any(|name| name == operation);
     if checked.is_err() && (has_handler() || REFUSED_BY_PARAMETER.iter().any(|part| operation.contains(part))) {
         return checked;
     }

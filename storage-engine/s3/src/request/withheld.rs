@@ -6,7 +6,8 @@
 use super::body::classify;
 use super::checksum::UPLOAD_BYTES_MAX;
 use super::document::{Document, is_chunked};
-use super::text::has_key;
+use crate::error::WrongSize;
+use crate::text::has_key;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyStream;
 use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
@@ -14,7 +15,7 @@ use hyper::http::Extensions;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method};
 use parking_lot::Mutex;
-use s3s::{Body, S3Error, s3_error};
+use s3s::Body;
 use sha2::{Digest, Sha256};
 use std::io;
 use std::sync::Arc;
@@ -32,26 +33,6 @@ impl UnsizedBody {
     /// Takes the body out of a request, if it has one of this kind.
     pub fn take(extensions: &Extensions) -> Option<Bytestream> {
         extensions.get::<UnsizedBody>()?.0.lock().take()
-    }
-}
-
-/// The error for a body of unknown length that turned out to be too small or too large.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-pub enum WrongSize {
-    #[error("Your proposed upload is smaller than the minimum allowed object size.")]
-    TooSmall,
-    #[error("Your proposed upload exceeds the maximum allowed object size.")]
-    TooLarge,
-}
-
-impl WrongSize {
-    /// Returns the S3 error if `error` was caused by a body that is too small or too large.
-    pub fn of(error: &io::Error) -> Option<S3Error> {
-        let size = error.get_ref()?.downcast_ref::<WrongSize>()?;
-        Some(match size {
-            WrongSize::TooSmall => s3_error!(EntityTooSmall, "{size}"),
-            WrongSize::TooLarge => s3_error!(EntityTooLarge, "{size}"),
-        })
     }
 }
 

@@ -11,7 +11,7 @@ pub mod watch;
 
 use super::access::Connection;
 use super::auth::RequestLabels;
-use crate::request::text::{date, query_pairs};
+use crate::text::{date, query_pairs};
 use hyper::Uri;
 use hyper::http::Extensions;
 use parking_lot::Mutex;

@@ -1,8 +1,8 @@
 //! The access settings of a bucket: policy, owner, object ownership, ACL and public access block. Every request needs them for
 //! authorization, so they are cached.
 use crate::bucket::named;
-use crate::request::text::from_xml;
 use crate::server::drill_client;
+use crate::text::from_xml;
 use parking_lot::Mutex;
 use s3s::dto::PublicAccessBlockConfiguration;
 use s3s::{S3Result, s3_error};

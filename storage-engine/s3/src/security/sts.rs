@@ -7,7 +7,7 @@
 //! Source: AWS Security Token Service API Reference, 2011-06-15.
 use super::auth::{RequestLabels, SessionToken};
 use crate::request::detour::Detour;
-use crate::request::text::{date, has_parameter, query_pairs};
+use crate::text::{date, has_parameter, query_pairs};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, StatusCode, Uri};

@@ -17,11 +17,11 @@ mod turns;
 pub(super) use pool::MemoryPool;
 
 use super::rates::Throttle;
+use crate::error::NoMemory;
 use futures::{StreamExt, TryStreamExt, stream};
 use ledger::Class;
 use output::PendingOutput;
 use parking_lot::Mutex;
-use s3s::{S3Error, s3_error};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -108,24 +108,6 @@ impl Need {
 
     pub fn plus(self, bytes: u64) -> Need {
         Need { bytes: self.bytes + bytes, ..self }
-    }
-}
-
-/// A request waited too long for memory.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("The store's memory budget for requests is exhausted. Retry later, or send fewer large requests at once.")]
-pub struct NoMemory;
-
-impl From<NoMemory> for S3Error {
-    fn from(error: NoMemory) -> S3Error {
-        s3_error!(SlowDown, "{error}")
-    }
-}
-
-impl From<NoMemory> for io::Error {
-    fn from(error: NoMemory) -> io::Error {
-        // `body::classify` recognises the error by its code.
-        io::Error::new(io::ErrorKind::OutOfMemory, format!("NoMemory: {error}"))
     }
 }
 

@@ -5,7 +5,7 @@
 //! returned to `s3s` must therefore pass [`returned`].
 use super::gate::refused;
 use crate::request::document::DOCUMENT_BYTES_MAX;
-use crate::request::text::printable;
+use crate::text::printable;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Method, StatusCode};
 use s3s::config::{S3Config, StaticConfigProvider};

@@ -1,6 +1,6 @@
 //! The entry point for each S3 request. It runs the checks that precede `s3s`, throttles failed logins, corrects responses where `s3s`
 //! differs from S3, and records metrics and the audit log.
-use super::budget::{Account, NoMemory};
+use super::budget::Account;
 use super::host::Domains;
 use super::listener::LocalConnector;
 use super::pace::{PACE_LIMIT, paced_body};
@@ -11,15 +11,15 @@ use crate::admin::history::Answered;
 use crate::admin::{self, AdminGate, RESERVED_PREFIX};
 use crate::bucket::provision::Provisioner;
 use crate::bucket::{listen, request_metrics};
+use crate::error::NoMemory;
 use crate::handler::KEY_BYTES_MAX;
 use crate::minio::compatibility;
 use crate::minio::endpoints::{MINIO_PREFIX, MinioEndpoints};
 use crate::object::html_form::{FormHandler, is_form};
 use crate::object::list::ListRows;
 use crate::request::document::Document;
-use crate::request::text::bucket_of;
+use crate::request::dropped;
 use crate::request::withheld::withhold;
-use crate::request::{dropped, text};
 use crate::security::access::{Connection, is_write};
 use crate::security::audit::watch::RequestHead;
 use crate::security::audit::{AuditLog, AuditedRequest, PendingLine};
@@ -27,7 +27,8 @@ use crate::security::auth::{self, RequestLabels};
 use crate::security::failures::{Failures, PENALTY};
 use crate::security::sts;
 use crate::serving::{self, Probe};
-use crate::{error, forward};
+use crate::text::bucket_of;
+use crate::{error, forward, text};
 use futures::FutureExt;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::HeaderValue;

@@ -8,7 +8,7 @@
 //! "CORS protocol" and "CORS protocol and HTTP caches".
 use crate::bucket::cors::METHODS;
 use crate::error::{custom, from_object};
-use crate::request::text::from_xml;
+use crate::text::from_xml;
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};

@@ -3,7 +3,7 @@ use super::gate::refused;
 use super::labels::RequestLabels;
 use crate::error;
 use crate::object::html_form::is_form;
-use crate::request::text::query_pairs;
+use crate::text::query_pairs;
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, RETRY_AFTER};
 use hyper::http::request::Parts;

@@ -1,6 +1,6 @@
 //! Digests that let two stores compare their bucket settings, accounts and keys.
 use super::settings::{Fingerprint, FingerprintKind};
-use crate::request::text::{self, from_xml, to_xml};
+use crate::text::{self, from_xml, to_xml};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use s3s::dto::BucketLifecycleConfiguration;

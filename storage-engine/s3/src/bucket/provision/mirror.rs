@@ -6,7 +6,7 @@ use super::settings::BucketMirror;
 use crate::bucket::form::{self, Source, message};
 use crate::bucket::{lifecycle, notification, setting};
 use crate::handler::S3Handler;
-use crate::request::text::{from_xml, to_xml};
+use crate::text::{from_xml, to_xml};
 use anyhow::anyhow;
 use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule};
 use storage_core::lifecycle::TransitionMinimum;

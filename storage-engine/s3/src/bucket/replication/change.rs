@@ -5,8 +5,8 @@
 use super::wanted::{self, IGNORED, PATH, WantedRule, WantedRules};
 use crate::error::custom;
 use crate::handler::S3Handler;
-use crate::request::text::{from_xml, to_xml};
 use crate::security::access::sender;
+use crate::text::{from_xml, to_xml};
 use hyper::StatusCode;
 use hyper::http::Extensions;
 use s3s::{S3Error, S3Request, S3Result, dto, s3_error};

@@ -2,7 +2,7 @@
 use super::transitions;
 use crate::bucket::lifecycle;
 use crate::handler::S3Handler;
-use crate::request::text::{from_xml, to_xml};
+use crate::text::{from_xml, to_xml};
 use s3s::S3Result;
 use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule};
 use storage_core::lifecycle::{HISTORY_RULE, Lifecycle, TransitionMinimum, history_document};

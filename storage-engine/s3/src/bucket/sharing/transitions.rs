@@ -79,7 +79,7 @@ fn transitions_precede_expiry(own: &LifecycleRule, rule: &LifecycleRule) -> bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::text::from_xml;
+    use crate::text::from_xml;
     use s3s::dto::BucketLifecycleConfiguration;
 
     const LOGS: &str = "<ID>logs</ID><Status>Enabled</Status><Filter><Prefix>logs/</Prefix></Filter>";

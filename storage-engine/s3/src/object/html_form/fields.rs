@@ -2,7 +2,8 @@
 use super::parts::FormHead;
 use crate::minio::unsupported;
 use crate::object::tag;
-use crate::request::{options, text};
+use crate::request::options;
+use crate::text;
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_LENGTH, HeaderValue};
 use s3s::{S3Result, s3_error};

@@ -3,7 +3,7 @@
 //! Source: Amazon S3 API Reference, "POST Policy".
 use super::fields::FormFields;
 use crate::request::checksum::UPLOAD_BYTES_MAX;
-use crate::request::text::date;
+use crate::text::date;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use jiff::Timestamp;

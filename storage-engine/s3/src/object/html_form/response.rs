@@ -1,6 +1,6 @@
 //! The response to a successful form upload: a redirect, an XML body or an empty body, as the form asks. Pure.
 use super::fields::FormFields;
-use crate::request::text::to_xml;
+use crate::text::to_xml;
 use hyper::header::{CONTENT_TYPE, ETAG, HeaderValue, LOCATION};
 use hyper::{StatusCode, Uri};
 use s3s::dto::PostResponse;

@@ -7,7 +7,7 @@ use super::{Names, Owners};
 use crate::minio::listing::Details;
 use crate::object::storage_class;
 use crate::request::checksum;
-use crate::request::text::date;
+use crate::text::date;
 use jiff::fmt::temporal::DateTimePrinter;
 use s3s::S3Response;
 use std::fmt::Write;

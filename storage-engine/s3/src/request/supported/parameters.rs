@@ -147,5 +147,5 @@ impl Routed<'_> {
 fn is_unknown_operation(value: &str) -> bool {
     let is_name = value.starts_with(|first: char| first.is_ascii_uppercase())
         && value.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    is_name && !crate::catalogue::operation_names().any(|name| name == value)
+    is_name && !crate::operation_names().any(|name| name == value)
 }

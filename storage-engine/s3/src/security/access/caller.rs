@@ -1,8 +1,8 @@
 //! [`Caller`]: the sender of an admin request, and what the policies allow.
 use super::facts::{facts, tag_fact};
 use super::{Authorizer, Connection, Signed};
-use crate::request::text::date;
 use crate::security::auth::{self, RequestLabels, SessionToken};
+use crate::text::date;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use hyper::HeaderMap;

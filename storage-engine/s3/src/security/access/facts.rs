@@ -1,7 +1,7 @@
 //! The values of IAM condition keys for one request. Pure.
 use super::options::{LEGAL_HOLD, LOCK_MODE, NAMED_AS_HEADERS, TAGGING, WriteOptions, retain_until};
 use super::{Connection, Signed};
-use crate::request::text::{date, tags};
+use crate::text::{date, tags};
 use hyper::HeaderMap;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
@@ -82,8 +82,8 @@ fn option_facts(options: &WriteOptions, now: Timestamp) -> Vec<(String, Vec<Stri
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::text::query_pairs;
     use crate::security::access::options::RETAIN_UNTIL;
+    use crate::text::query_pairs;
     use hyper::header::HeaderName;
     use std::net::IpAddr;
 

@@ -1,5 +1,5 @@
 //! Maps an S3 operation to the IAM actions and resources that it needs permission for. Pure.
-use crate::request::text::query_pairs;
+use crate::text::query_pairs;
 use hyper::HeaderMap;
 use s3s::access::S3AccessContext;
 use s3s::dto::CopySource;

@@ -4,8 +4,8 @@
 //! [`RequestContext`] of the request that started it.
 use super::{Signed, minio, sender};
 use crate::handler::S3Handler;
-use crate::request::text::date;
 use crate::security::auth::SessionToken;
+use crate::text::date;
 use s3s::{S3Request, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 //! must then ignore the headers too, or a client could show the policy one value and give the operation another.
 use crate::object::encryption::{KEY_ID, key_name};
 use crate::object::lock::millis;
-use crate::request::text::{from_xml, query};
+use crate::text::{from_xml, query};
 use hyper::HeaderMap;
 use s3s::dto::{ObjectLockLegalHold, ObjectLockRetention, Tagging, Timestamp, TimestampFormat};
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
 //! The names and order of audit log files.
-use crate::request::text::date;
+use crate::text::date;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -4,7 +4,8 @@
 //! enlarge its reservation counts as stalled too, so the pool cannot deadlock. After such a closure the queue probably holds more
 //! stalled clients, so for a while the newest request is served first (adaptive LIFO) and does not wait behind them all.
 use super::ledger::{Claim, Class, Ledger};
-use super::{Account, Need, NoMemory};
+use super::{Account, Need};
+use crate::error::NoMemory;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -3,7 +3,8 @@
 //! A transfer that waits for a turn holds only a lasting reservation, and those always leave room for the largest turn.
 //! A transfer that has a turn ends it when its client keeps it waiting. Transfers therefore cannot deadlock.
 use super::ledger::Class;
-use super::{Account, MIB, Need, NoMemory, SMALL_BYTES};
+use super::{Account, MIB, Need, SMALL_BYTES};
+use crate::error::NoMemory;
 use futures::future::BoxFuture;
 use std::io;
 use std::sync::Arc;

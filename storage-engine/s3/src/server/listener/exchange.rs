@@ -1,7 +1,8 @@
 //! One request and its response on an S3 connection: the listener's work before and after `gate.rs` handles the request.
 use super::routed::Handler;
+use crate::error::NoMemory;
 use crate::security::access::Connection;
-use crate::server::budget::{Account, NoMemory};
+use crate::server::budget::Account;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::{CONNECTION, EXPECT, HeaderName, HeaderValue};

@@ -4,7 +4,8 @@
 //! form, which must be read before their signature can be checked. Object data takes turns instead, so only the chunk that
 //! `s3s` buffers is reserved here.
 use super::chunks::{ChunkSplitter, PIECE_BYTES};
-use crate::server::budget::{Account, Need, NoMemory, SMALL_BYTES};
+use crate::error::NoMemory;
+use crate::server::budget::{Account, Need, SMALL_BYTES};
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use std::io;

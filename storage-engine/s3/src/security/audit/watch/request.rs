@@ -1,7 +1,7 @@
 //! [`WatchedRequest`]: a request as its watchers see it. Only values that are known not to be secret are shown.
-use crate::request::text::query_pairs;
 use crate::security::audit::AuditedRequest;
 use crate::security::auth::RequestLabels;
+use crate::text::query_pairs;
 use hyper::body::Body as _;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method};
