@@ -10,8 +10,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use storage_drive::folder::DriveFolder;
-use storage_drive::local::LocalSource;
-use storage_drive::local::SharedByDrives;
+use storage_drive::local::{LocalSource, SharedByDrives};
 use storage_object::pools::SetId;
 use uuid::Uuid;
 

@@ -16,6 +16,7 @@ use std::time::Duration;
 use std::{fs, io};
 use storage_core::durable;
 use storage_drive::folder::{self, CLUSTER, SetLayout};
+use storage_drive::lock::lock;
 use storage_drive::superblock::Superblock;
 use storage_drive::{OpenError, disk, entropy, mounts};
 use storage_object::pools::PoolId;
@@ -135,7 +136,7 @@ impl Place {
             return Ok(());
         }
         durable::create_dir_all(&self.path)?;
-        let _lock = storage_drive::lock::lock(&self.path).map_err(io::Error::other)?;
+        let _lock = lock(&self.path).map_err(io::Error::other)?;
         let SetLayout { store, drives, parity } = self.set.on_disk(store);
         let mut block = Superblock::new(store, entropy::id(), entropy::id(), self.slot as u8, drives, parity);
         block.store(&disk::Directory::new(&self.path))

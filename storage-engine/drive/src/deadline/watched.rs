@@ -1,8 +1,8 @@
 //! [`WatchedDrive`]: a drive whose requests, shard streams and maintenance calls all have deadlines.
 use super::{Kind, Monitor};
-use crate::interface::weight;
 use crate::interface::{
     Drive, DriveMaintenance, DriveMirror, DriveRequests, OrderLease, Probe, RequestError, ShardStream, maintenance_of,
+    weight,
 };
 use crate::{Count, DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions};
 use async_trait::async_trait;

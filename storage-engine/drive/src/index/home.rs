@@ -5,8 +5,7 @@
 //! in their index, so they delete it and build their own.
 use super::lsm::FOLDER;
 use crate::disk::{Directory, Disk};
-use crate::lock::LOCK;
-use crate::lock::lock;
+use crate::lock::{LOCK, lock};
 use crate::progress::Progress;
 use crate::superblock::Superblock;
 use crate::{OpenError, entropy, mounts};
