@@ -42,6 +42,7 @@ pub(super) fn restorable_since(kept: &Recoverable, now_millis: u64) -> Option<u6
 #[cfg(test)]
 mod tests {
     use super::*;
+    use isthmus_report::failover::{GroupMember, Line};
 
     #[test]
     fn a_moving_window_is_rounded_to_a_time_that_can_be_restored() {
@@ -53,9 +54,10 @@ mod tests {
 
     #[test]
     fn a_standby_is_not_writable_while_the_active_site_is_silent() {
-        let (active_site, silent) = (Some("ams".into()), vec!["ams".into()]);
+        let active_site = Some("ams".into());
+        let members = vec![GroupMember { site: "ams".into(), line: Line::Lost, ..Default::default() }];
         let group =
-            GroupReport { group: "site".into(), role: Role::Standby, active_site, silent, ..Default::default() };
+            GroupReport { group: "site".into(), role: Role::Standby, active_site, members, ..Default::default() };
         let row = TeamBucket { follows_failover: true, ..Default::default() };
         let condition = writable(&row, None, None, Some(&group), false);
         assert_eq!(
