@@ -37,10 +37,9 @@ impl Clock for Ahead {
 /// A rule of `fra` for a bucket: to `ams`, but for one that names nobody.
 fn write_rule(folder: &Folder, bucket: &str) {
     let to = if bucket == "orphan" { "nobody" } else { "ams" };
-    let brake = if bucket == "braked" { "\n  brake: {percent: 1, window: 1h, minVersions: 2}" } else { "" };
     let deletes = if bucket == "retained" { ", versionDeletes: Enabled" } else { "" };
     let rule = format!(
-        "  siteRef: {{name: fra}}\n  bucket: {bucket}\n  destinations: [{{peer: {to}}}]\n  replicate: {{bucketDocuments: Enabled{deletes}}}{brake}"
+        "  siteRef: {{name: fra}}\n  bucket: {bucket}\n  destinations: [{{peer: {to}}}]\n  replicate: {{bucketDocuments: Enabled{deletes}}}"
     );
     folder.write("fra", &format!("{bucket}.yaml"), &document("ReplicationRule", bucket, &rule));
 }
@@ -361,29 +360,6 @@ async fn a_retention_is_not_ended_early_by_the_clock_of_another_site() {
     assert_eq!(held().await.purged(), None);
     world.shows("retained", "it went by itself", |l| l.clock_ahead_versions == 0 && l.retry_versions == 0).await;
     assert!(held().await.purged().is_some() && SystemClock.now_millis() >= until_millis);
-}
-
-#[tokio::test]
-async fn deletes_that_a_brake_holds_are_listed_until_they_are_released() {
-    let world = World::new(&["braked"], "{bucket: braked, deletes: Enabled}").await;
-    for store in [&world.fra, &world.ams] {
-        store.buckets.create_bucket("braked", Versioning::Enabled).await.unwrap();
-    }
-    world.run();
-    let version = world.put("braked").await;
-    world.arrives("braked", &version).await;
-    assert_eq!(world.replicator.commands.deletes(10).await, []);
-    for _ in 0..5 {
-        world.put("braked").await;
-        world.fra.operations.delete("braked", "k", None, Conditions::default(), false).await.unwrap();
-    }
-    world.shows("braked", "the brake holds", |l| l.braked_since.is_some() && l.braked_versions > 0).await;
-    let held = world.replicator.commands.deletes(10).await;
-    assert!(!held.is_empty() && held.iter().all(|d| d.key == "k" && !d.is_permanent), "{held:?}");
-    assert_eq!(world.replicator.commands.deletes(1).await.len(), 1);
-    world.replicator.commands.release("braked").await.unwrap();
-    world.shows("braked", "all have gone", |l| l.braked_since.is_none() && l.backlog_versions == Some(0)).await;
-    assert_eq!(world.replicator.commands.deletes(10).await, []);
 }
 
 /// A world whose bucket `good` was replicated, and made again while no process ran; it holds one version by now.

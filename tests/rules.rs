@@ -1,6 +1,7 @@
 //! Tests replication while a rule is created, changed and deleted, with one replicator sending to another site over
 //! real TLS.
 mod handover;
+mod mass_deletes;
 mod ordered;
 mod starting;
 
@@ -224,11 +225,6 @@ impl Life {
         let is_live = async || self.replicator.report().links.iter().any(|l| l.state == "live");
         until("the link is live", is_live).await;
     }
-    async fn is_braked(&self, rule: &str, deletes: u64) {
-        let holds =
-            async || self.replicator.report().links.iter().any(|l| l.rule == rule && l.braked_versions == deletes);
-        until("the brake holds the deletes", holds).await;
-    }
     async fn end(self) {
         self.stop.cancel();
         tokio::time::timeout(TIMEOUT, self.task).await.expect("it stops").unwrap();
@@ -412,26 +408,5 @@ async fn the_site_tells_of_itself_while_everything_it_tells_changes() {
     let all = tokio::task::spawn_blocking(move || (0..3).map(|_| told.recv_timeout(TIMEOUT)).collect::<Vec<_>>());
     assert_eq!(all.await.unwrap(), [Ok(REPORTS); 3], "reports that wait for one another never come");
     over.cancel();
-    life.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_brake_does_not_count_markers_that_hide_nothing_but_holds_them() {
-    let world = World::new().await;
-    world.write_rule("  destinations: [{peer: ams}]\n  brake: {percent: 1, minVersions: 1}");
-    let life = world.start().await;
-    world.put("b").await;
-    let mut keys = vec!["b"];
-    world.arrive(LOGS, &keys).await;
-    for key in ["x/"; 20].into_iter().chain(["y/"]) {
-        world.delete(key).await;
-        keys.push(key);
-    }
-    world.arrive(LOGS, &keys).await;
-    until("the link has saved its position", async || world.behind().await == Some(0)).await;
-    world.delete("b").await;
-    world.delete("b").await;
-    life.is_braked(LOGS, 2).await;
-    assert!(world.ams.reader.open(LOGS, "b", None).await.is_ok());
     life.end().await;
 }

@@ -27,7 +27,7 @@ enum Topology {
     OneWay,
     /// The same with a recovery window at each site, and therefore in commit order.
     OneWayWithWindow,
-    /// Every site replicates to every other. Permanent deletes replicate too, and the mass-delete brake never engages.
+    /// Every site replicates to every other. Permanent deletes replicate too.
     Mesh,
     /// The same with a recovery window, and therefore in commit order.
     MeshWithWindow,
@@ -264,9 +264,9 @@ fn write_files(
     }
     if is_mesh {
         let peers: Vec<&str> = others().map(|other| other.server.name.as_str()).collect();
-        let fields = format!("  replicate: {{versionDeletes: Enabled}}\n  brake: {{minVersions: {}}}\n", i32::MAX);
+        let fields = "  replicate: {versionDeletes: Enabled}\n";
         let window = if topology == Topology::MeshWithWindow { "  recoveryWindow: 30d\n" } else { "" };
-        write(rules.join("rule.yaml"), rule(name, &peers) + &fields + window)?;
+        write(rules.join("rule.yaml"), rule(name, &peers) + fields + window)?;
     } else if let (0, Some(peer)) = (i, sites.get(1)) {
         write_rule(&dir, name, &peer.server.name)?;
     }

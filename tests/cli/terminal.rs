@@ -3,7 +3,7 @@ use super::isthmus;
 use crate::source_dirs;
 use isthmus_drill::Plan;
 use isthmus_drill::report::{Report, Verdict};
-use isthmus_report::answer::{ConflictReport, DeleteReport, Explained, RowReport, VersionRow};
+use isthmus_report::answer::{ConflictReport, Explained, RowReport, VersionRow};
 use isthmus_report::{
     ConsumerReport, DriveReport, LinkReport, LinkVerify, PeerReport, ProblemReport, Problems, Sample, SiteReport,
     StoreReport, VerifyReport,
@@ -40,7 +40,6 @@ fn response(target: &str) -> Option<Value> {
         "/status" => json!(site()),
         "/suspend" => json!(site().links),
         "/rows" => json!([RowReport { key: text(), reason: text(), ..RowReport::default() }]),
-        "/deletes" => json!([DeleteReport { key: text(), ..DeleteReport::default() }]),
         "/conflicts" => json!([ConflictReport { key: text(), ..ConflictReport::default() }]),
         "/consumers" => json!([ConsumerReport { consumer: text(), ..ConsumerReport::default() }]),
         "/explain" => json!(Explained { key: text(), not_in_force: vec![text()], ..Explained::default() }),
@@ -122,7 +121,6 @@ fn reports_escape_text_and_json_and_yaml_keep_it() {
         "rule lag",
         "rule backlog",
         "rule backlog --failed",
-        "rule backlog --deletes",
         "rule conflicts",
         "object locate photos/key",
         "peer explain ams",

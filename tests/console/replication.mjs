@@ -150,8 +150,8 @@ await run({
     await fra.click("Edit");
     await fra.fill({ "Replicate delete markers": false });
     await fra.follow("Save rule");
-    fra.site.edit(file, (text) => `${text}  brake: {minVersions: 2, percent: 1}\n`);
-    await until("the edited rule", async () => (await (await fra.go("/rules")).text()).includes("minVersions"));
+    fra.site.edit(file, (text) => `${text}  priority: 7\n`);
+    await until("the edited rule", async () => (await (await fra.go("/rules")).text()).includes("priority: 7"));
     const yaml = async () => fra.page.locator("#yaml-1 pre").textContent();
     const before = await yaml();
     await fra.click("Edit");
@@ -182,26 +182,16 @@ await run({
     assert.ok(fs.existsSync(fra.site.file(file)));
   },
 
-  async "held deletes are released, and failed versions are retried and skipped"() {
-    for (let n = 0; n < 6; n++) await fra.put(bucket, `old/${n}`, "old");
-    const listed = async () => (await (await ams.send("GET", "/browse", { bucket, prefix: "old/" })).text()).split('name="selected"').length - 1;
-    await until("the objects", async () => (await listed()) === 6);
+  async "failed versions are retried and skipped"() {
     await fra.go("/settings", { bucket });
     await fra.fill({ Method: ["AES256"] });
     await fra.follow("Save encryption");
     await fra.put(bucket, "secret.txt", "ams has no master key");
-    await fra.go("/browse", { bucket, prefix: "old/" });
-    await fra.fill({ "Select all": true });
-    await fra.confirm("Delete selected");
     await fra.open("Replication", "Needs attention");
-    await fra.sees("has engaged");
     await fra.sees("secret.txt");
     await fra.inspect("attention");
-    assert.ok((await listed()) > 0);
     await fra.follow("Retry", fra.row("secret.txt"));
     await fra.sees(/Retrying \d+ version/);
-    await fra.confirm("Release deletes");
-    await until("the deletes", async () => (await listed()) === 0);
     const untilStatus = (visitor, text) => until(text, async () => (await (await visitor.go("/replication")).text()).includes(text));
     fra.site.edit(resource(fra, /kind: ReplicationRule/), (text) => `${text}  ordering: CommitOrder\n`);
     await untilStatus(fra, "The replica is not consistent");

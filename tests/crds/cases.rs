@@ -246,7 +246,6 @@ fn of_rule() -> Vec<Case> {
     let objective = "recoveryPointObjective must be between 1s and 24h";
     vec![
         update(kind, rule(), json!({"bucket": "other"}), "bucket is immutable"),
-        update(kind, rule(), json!({"brakeRelease": 0}), "brakeRelease cannot decrease"),
         bad(json!({"synchronous": {"peers": "One", "timeout": "99ms"}}), "timeout must be between 100ms and 10m"),
         bad(json!({"source": {"peer": "cold"}}), "set either destinations or source"),
         bad(json!({"bucket": "lo..gs"}), "a bucket name must not contain two dots in a row"),
@@ -258,7 +257,6 @@ fn of_rule() -> Vec<Case> {
             json!({"replicate": {"versionDeletes": "Enabled", "deleteMarkers": "Disabled"}}),
             "versionDeletes requires deleteMarkers to be Enabled",
         ),
-        bad(json!({"brake": {"window": "500ms"}}), "window must be between 1s and 24h"),
         bad(json!({"recoveryPointObjective": "25h"}), objective),
         bad(json!({"recoveryPointObjective": "10ms"}), objective),
     ]

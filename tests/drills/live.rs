@@ -22,8 +22,6 @@ const LIVE: [&str; 8] = ["run", "ams", "--scope", "live", "--rule", "orders-a", 
 /// What every rule of a fleet says, and what more is written before.
 const OBJECTIVE: &str = "  recoveryPointObjective";
 
-const BRAKE: &str = "  brake: {minVersions: 10}\n  recoveryPointObjective";
-
 /// Two sites with two rules each way, by prefix, that let each other drill.
 async fn sites() -> Fleet {
     sites_where("").await
@@ -201,7 +199,7 @@ async fn a_live_site_loss_and_switchover_turn_clients_away_at_the_door_for_their
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
-    let fleet = sites_where("  brake: {minVersions: 10}\n").await;
+    let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     let refused = async |args: &[&str], code: i32, why: &str| {
         let (said_code, text) = ended(fra, &[&["run", "ams"], args].concat()).await;
@@ -217,15 +215,6 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     harness::ended(&fra.cli(&["rule", "suspend", "orders-b"]).await, 0);
     until_within("it is suspended", TIMEOUT, async || {
         ended(fra, &[&["run", "ams"], &of("orders-b")[..]].concat()).await.1.contains("is suspended by isthmus")
-    })
-    .await;
-    refused(&of("orders-a"), 1, "the brake of rule orders-a engages at 10 deletes").await;
-    // And at the peer: what leads back is looked at there.
-    rewrite_rule(fra, "a", BRAKE, OBJECTIVE);
-    rewrite_rule(ams, "a", OBJECTIVE, BRAKE);
-    until_within("the brake there is too quick", TIMEOUT, async || {
-        let (code, text) = ended(fra, &[&["run", "ams", "--duration", "1s"], &of("orders-a")[..]].concat()).await;
-        code == 1 && text.contains("prepare: the peer rejected the request: the brake of rule orders-a")
     })
     .await;
     for site in [fra, ams] {

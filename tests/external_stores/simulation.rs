@@ -111,8 +111,6 @@ fn link_settings(from: &Origin, to: &Origin) -> isthmus_link::Settings {
         bandwidth: None,
         window_versions: 1,
         window_bytes: 1,
-        brake: None,
-        brake_release: 0,
         suspend: false,
     }
 }

@@ -233,18 +233,6 @@ async fn changes_that_wait_for_an_operator_hold_the_figure_back_but_not_the_clie
         until_health(ams, "write", "OK").await;
         assert!(received(ams).await.is_some_and(|until| until <= changed_at), "{cause}");
     };
-    set_rule(fra, ams, json!({"brake": {"percent": 1, "window": "1h", "minVersions": 2}})).await;
-    for key in ["a", "b", "c", "d"] {
-        fra.put(BUCKET, key).await;
-    }
-    until_received(ams).await;
-    for key in ["a", "b", "c", "d"] {
-        fra.s3.delete_object().bucket(BUCKET).key(key).send().await.unwrap();
-    }
-    is_held_by("has deletes that the brake holds").await;
-    fra.run("rule release own", 0).await;
-    until_received(ams).await;
-
     // The grant at ams does not allow permanent deletes.
     set_rule(fra, ams, json!({"replicate": {"versionDeletes": "Enabled"}})).await;
     let version = fra.put(BUCKET, "purged").await;

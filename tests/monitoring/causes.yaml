@@ -196,22 +196,6 @@ tests:
       - expr: 'count(ALERTS{alertname="IsthmusParked", alertstate="firing"}) or vector(0)'
         eval_time: 2m
         exp_samples: [{labels: '{}', value: 0}]
-  - name: IsthmusBrakeEngaged fires
-    interval: 1m
-    input_series:
-      - {series: 'isthmus_link_braked_versions{rule="orders", bucket="orders", peer="ams"}', values: '0 3x3'}
-    promql_expr_test:
-      - expr: 'count(ALERTS{alertname="IsthmusBrakeEngaged", alertstate="firing"}) or vector(0)'
-        eval_time: 2m
-        exp_samples: [{labels: '{}', value: 1}]
-  - name: IsthmusBrakeEngaged is silent
-    interval: 1m
-    input_series:
-      - {series: 'isthmus_link_braked_versions{rule="orders", bucket="orders", peer="ams"}', values: '0x3'}
-    promql_expr_test:
-      - expr: 'count(ALERTS{alertname="IsthmusBrakeEngaged", alertstate="firing"}) or vector(0)'
-        eval_time: 2m
-        exp_samples: [{labels: '{}', value: 0}]
   - name: IsthmusNotConsistent fires
     interval: 1m
     input_series:

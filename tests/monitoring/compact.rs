@@ -35,7 +35,7 @@ fn option(works: bool) -> Option<OptionState> {
 fn replica(link: &LinkReport) -> Consistency {
     let LinkLabels { rule, bucket, peer } = labels(link);
     let state = if link.compares { ReplicaState::Skipped } else { ReplicaState::Consistent };
-    let blocker = (link.braked_versions > 0).then(Blocker::default);
+    let blocker = (link.clock_ahead_versions > 0).then(Blocker::default);
     Consistency { rule, bucket, peer, state, blocker, ..Consistency::default() }
 }
 
@@ -101,7 +101,7 @@ fn each_link_exports_what_was_recorded_until_it_stops_or_its_bucket_is_gone() {
     let second = LinkLabels { rule: "second".into(), ..busy.clone() };
     let link = &mut site.report.links[0];
     (link.backlog_versions, link.backlog_bytes, link.oldest_pending) = (Some(9), Some(90), Some(11_000));
-    (link.braked_versions, link.clock_ahead_versions, link.rpo_seconds) = (1, 2, Some(0.3));
+    (link.clock_ahead_versions, link.rpo_seconds) = (2, Some(0.3));
     link.parked_by = [("grant".into(), 3), ("newer".into(), 4)].into();
     let metrics = &site.metrics;
     metrics.start_link(&second);
@@ -124,7 +124,6 @@ fn each_link_exports_what_was_recorded_until_it_stops_or_its_bucket_is_gone() {
     for (name, label, expected) in [
         ("link_backlog_versions", of_rule, 9),
         ("link_backlog_bytes", of_rule, 90),
-        ("link_braked_versions", of_rule, 1),
         ("link_clock_ahead_versions", of_rule, 2),
         ("link_parked_versions", r#"reason="grant""#, 3),
         ("link_parked_versions", r#"reason="other""#, 4),
@@ -221,7 +220,7 @@ fn a_busy_link_is_named_for_a_while_and_no_count_is_lost() {
 }
 
 /// The alerts that [`fail`] causes, and the bucket that each names while there is room for names.
-const ALERTS: [(&str, &str); 23] = [
+const ALERTS: [(&str, &str); 22] = [
     ("BudgetBurnsFast", ""),
     ("BudgetBurns", ""),
     ("BudgetBurnsSlowly", ""),
@@ -231,7 +230,6 @@ const ALERTS: [(&str, &str); 23] = [
     ("LinkStuck", "bad"),
     ("BacklogGrows", "bad"),
     ("Parked", "bad"),
-    ("BrakeEngaged", "bad"),
     ("ClockAhead", "bad"),
     ("OrderWaiting", "bad"),
     ("NotConsistent", "strict"),
@@ -251,7 +249,7 @@ const ALERTS: [(&str, &str); 23] = [
 fn fail(site: &mut Site, index: usize, minute: u64) {
     let link = &mut site.report.links[index];
     (link.backlog_versions, link.oldest_pending) = (Some(1_000 * minute), Some(1));
-    (link.braked_versions, link.clock_ahead_versions, link.feed_stalls) = (1, 1, true);
+    (link.clock_ahead_versions, link.feed_stalls) = (1, true);
     link.parked_by = [("grant".into(), 1)].into();
     site.metrics.late(&labels(link), 1_000);
     let rule = &mut site.report.guarantees[index];
@@ -310,7 +308,7 @@ fn two_replicators() -> Json {
         let mut site = Site::new(true);
         let links = ["one", "two"].map(|name| site.add(name, "ams"));
         site.metrics.disown(&links[pod]);
-        site.report.links[1 - pod].braked_versions = 1;
+        site.report.links[1 - pod].clock_ahead_versions = 1;
         let before = site.scrape(0);
         site.metrics.own(&links[0], 4);
         for (name, value) in site.scrape(0) {

@@ -132,8 +132,6 @@ def resume(sites: list[Site]) -> None:
         for link in site.report("status")["links"]:
             if link["suspended"]:
                 site.run(f"rule resume {link['rule']}", check=False)
-            if link["braked_since"]:
-                site.run(f"rule release {link['rule']}", check=False)
     for site in sites:
         listed(site)
 

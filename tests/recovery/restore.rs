@@ -316,8 +316,8 @@ async fn a_restore_names_a_peer_that_is_cut_off_and_then_rolls_back_its_late_wri
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_restore_engages_no_brake_and_outlasts_the_deletes_that_one_held() {
-    let sites = start(&[Layout::OneProcess; 2], json!({"brake": {"percent": 1, "minVersions": 2}})).await;
+async fn a_restore_outlasts_the_deletes_that_a_suspended_link_held() {
+    let sites = start(&[Layout::OneProcess; 2], json!({})).await;
     let [fra, ams] = sites.first();
     tokio::join!(put(fra, "a", "1"), put(fra, "b", "2"));
     let good = moment().await;
@@ -327,8 +327,9 @@ async fn a_restore_engages_no_brake_and_outlasts_the_deletes_that_one_held() {
     restore(fra, &format!("{good} --yes"), 0).await;
     assert_all_have(&sites, "a=1 b=2").await;
 
+    fra.run(&format!("rule suspend site:{BUCKET}:ams"), 0).await;
+    fra.until_status("the link is suspended", |it| it.links.iter().any(|link| link.state == "suspended")).await;
     fra.purge(BUCKET).await;
-    fra.until_status("the brake holds", |it| it.links.iter().any(|link| link.braked_since.is_some())).await;
     let waiting = fra.run(&format!("bucket restore data --to {good} --yes --timeout 1s"), 1).await;
     assert_contains(&waiting, &["WAITING", ams.name]);
     paste(fra, &waiting).await;

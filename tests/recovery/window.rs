@@ -269,43 +269,6 @@ async fn erasure_reaches_the_members_and_nothing_shortens_the_window_of_an_archi
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_mass_delete_raises_an_alert_and_is_held_only_on_request() {
-    let sites = Sites::start(2).await;
-    let [fra, ams] = sites.first();
-    for (site, peer, holds) in [(fra, "ams", false), (ams, "fra", true)] {
-        let template = json!({"brake": {"minVersions": 4}, "holdRecoverableDeletes": holds});
-        site.share(&[peer], json!({"recoveryWindow": "30d", "template": template}));
-    }
-    fra.until_in_sync().await;
-    let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
-    let rule = json!({
-        "siteRef": {"name": "ams"}, "bucket": "written", "destinations": [{"peer": "fra"}],
-        "replicate": {"versionDeletes": "Enabled"}, "brake": {"minVersions": 4}, "holdRecoverableDeletes": false,
-    });
-    ams.create_bucket("written").await;
-    fra.until_bucket("written", true).await;
-    ams.write_resource("ReplicationRule", "written", rule);
-    ams.until_member("fra", |member| member.overridden == ["written"]).await;
-    for (site, peer, bucket) in [(fra, ams, "fra"), (ams, fra, "ams"), (ams, fra, "written")] {
-        if bucket == site.name {
-            site.create_bucket(bucket).await;
-        }
-        join_all(keys.map(|key| site.put(bucket, key))).await;
-        until_keys(peer, bucket, &keys).await;
-        site.purge(bucket).await;
-    }
-    until_keys(fra, "written", &[]).await;
-    until_keys(ams, "fra", &[]).await;
-    fra.until_prints("status", &["MASS DELETE  much of fra"]).await;
-    fra.until_metrics(&[r#"isthmus_mass_delete_buckets{site="fra"} 1"#]).await;
-    ams.until_degraded("MassDelete").await;
-    ams.s3.delete_bucket().bucket("ams").send().await.unwrap();
-    fra.until_member("ams", |member| !member.conflicts.is_empty()).await;
-    assert!(fra.has("ams", "f").await);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_class_and_a_single_bucket_have_windows_of_their_own() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();

@@ -1,4 +1,5 @@
 //! A rule that takes over keys from another one takes over their backlog.
+use super::mass_deletes::{engage_old_brake, until_suspended};
 use super::{LOGS, World};
 use crate::wait::until;
 use isthmus_journal::Journal;
@@ -93,18 +94,16 @@ async fn existing_objects_that_were_still_to_be_sent_are_part_of_the_backlog() {
 #[tokio::test(flavor = "multi_thread")]
 async fn held_deletes_stay_held_under_the_new_rule() {
     for existing in [NEW_ONLY, ""] {
-        let options = ["brake: {percent: 1, minVersions: 1}", existing];
         let world = World::new().await;
-        write(&world, ALL, &options);
+        write(&world, ALL, &[existing]);
+        engage_old_brake(&world).await;
+        write(&world, &[("renamed", "")], &[existing]);
         let mut life = world.start().await;
-        life.is_live().await;
-        world.put("tax/1").await;
-        world.arrive(LOGS, &["tax/1"]).await;
-        world.delete("tax/1").await;
-        life.is_braked("all", 1).await;
-        write(&world, NESTED, &options);
+        until_suspended(&life, "renamed").await;
+
+        write(&world, &[("renamed", ""), ("tax", "tax/")], &[existing]);
         world.read_again(&mut life);
-        life.is_braked("tax", 1).await;
+        until_suspended(&life, "tax").await;
         life.end().await;
         assert_eq!(world.arrived(LOGS).await, ["tax/1"]);
     }

@@ -154,12 +154,12 @@ async fn a_member_that_cannot_connect_back_or_accepts_less_is_not_ready() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "release: several sites"]
-async fn a_mesh_sends_data_once_and_brakes_deletes_only_where_they_were_made() {
+async fn a_mesh_sends_data_once_and_relays_deletes() {
     const SIZE: usize = 4 << 20;
     let sites = Sites::start(3).await;
     let [fra, ams, waw] = sites.first();
     for (site, peers) in [(fra, ["ams", "waw"]), (ams, ["fra", "waw"]), (waw, ["fra", "ams"])] {
-        site.share(&peers, json!({"template": {"brake": {"percent": 10, "minVersions": 5}}}));
+        site.share(&peers, json!({}));
     }
     fra.create_bucket("media").await;
     let keys = Vec::from_iter((0..20).map(|number| format!("key{number}")));
@@ -187,10 +187,6 @@ async fn a_mesh_sends_data_once_and_brakes_deletes_only_where_they_were_made() {
     let objects = keys.iter().map(|key| ObjectIdentifier::builder().key(key).build().unwrap());
     let delete = Delete::builder().set_objects(Some(objects.collect())).build().unwrap();
     fra.s3.delete_objects().bucket("media").delete(delete).send().await.unwrap();
-    fra.until_status("the brake holds", |it| it.links.iter().any(|l| l.peer == "ams" && l.braked_since.is_some()))
-        .await;
-    assert!(waw.keys("media").await.len() > 10);
-    fra.run("rule release site:media:ams", 0).await;
     wait::eventually(async || {
         let left = waw.keys("media").await;
         ensure!(left == ["large"], "{left:?}");

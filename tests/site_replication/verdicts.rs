@@ -1,4 +1,4 @@
-//! Tests that the verdicts are about the data: versions that no rule sends, the view of all sites, and the brake.
+//! Tests that the verdicts are about the data: versions that no rule sends, and the view of all sites.
 use crate::harness::mesh::Sites;
 use crate::harness::pair::assert_contains;
 use crate::harness::{self, files};
@@ -192,30 +192,4 @@ async fn members_show_their_settings_accounts_roles_and_excluded_buckets() {
     fra.run("failover allow ams --exclude scratch", 0).await;
     sites.switch(fra, "ams").await;
     until_view(ams, &["HEALTHY", "ROLE group site", "ams (this site) healthy active", "fra healthy standby"]).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
-async fn the_brake_counts_delete_markers_against_current_objects() {
-    let sites = Sites::start(2).await;
-    let [fra, ams] = sites.first();
-    versioned(&[fra, ams], "media").await;
-    grant(ams, fra, &["media"]).await;
-    send(fra, "media", ams, json!({"brake": {"minVersions": 4}})).await;
-    for number in 0..60 {
-        fra.put("media", &format!("k{}", number % 20)).await;
-    }
-    let delete = async |numbers: std::ops::Range<u32>| {
-        for number in numbers {
-            fra.s3.delete_object().bucket("media").key(format!("k{number}")).send().await.unwrap();
-        }
-    };
-    wait::until("the objects arrive", async || ams.keys("media").await.len() == 20).await;
-    delete(0..9).await;
-    wait::until("the deletes arrive", async || ams.keys("media").await.len() == 11).await;
-    fra.until_prints("rule backlog", &["EMPTY"]).await;
-    assert_eq!(ams.keys("media").await.len(), 11, "fewer than half of the objects may be deleted");
-    delete(9..20).await;
-    fra.until_status("the brake holds the rest", |report| report.links[0].braked_versions >= 11).await;
-    assert_eq!(ams.keys("media").await.len(), 11);
 }

@@ -114,7 +114,7 @@ async fn a_team_of_a_strict_class_frees_its_quota_at_the_peer_and_blocks_no_swit
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();
     for (site, peer) in [(fra, "ams"), (ams, "fra")] {
-        site.share(&[peer], json!({"template": {"brake": {"minVersions": 1, "percent": 1}}}));
+        site.share(&[peer], json!({}));
         site.write_class(&[peer], json!({"strict": true, "recoveryWindow": "30d", "sharedNamespaces": false}));
         site.run(&format!("failover allow {peer}"), 0).await;
     }

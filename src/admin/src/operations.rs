@@ -10,9 +10,7 @@ use axum::Router;
 use axum::handler::Handler;
 use hyper::Method;
 use isthmus_drill::report::Report;
-use isthmus_report::answer::{
-    ConflictReport, DeleteReport, Explained, ReleaseReport, RetryReport, RowReport, VersionRow,
-};
+use isthmus_report::answer::{ConflictReport, Explained, ReleaseReport, RetryReport, RowReport, VersionRow};
 use isthmus_report::contents::ContentsReport;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::deletes::DeleteHistory;
@@ -125,7 +123,6 @@ declare! {
     LIST_CONSUMERS: GET "/consumers" => Vec<ConsumerReport>;
     EXPLAIN_OBJECT: GET "/explain" => Explained;
     LIST_FAILED_VERSIONS: GET "/rows" => Vec<RowReport>;
-    LIST_HELD_DELETES: GET "/deletes" => Vec<DeleteReport>;
     LIST_CONFLICTS: GET "/conflicts" => Vec<ConflictReport>;
     LIST_VERSION_STATES: GET "/versions" => Vec<VersionRow>;
     LIST_LOST_VERSIONS: GET "/lost" => LostReport;

@@ -144,7 +144,7 @@ struct Link {
     versions: Option<u64>,
     bytes: Option<u64>,
     lag_seconds: Option<f64>,
-    /// Versions that need manual action: parked, or held by the mass-delete brake.
+    /// Versions that need manual action, because they are parked.
     stuck: u64,
     /// Versions that were permanently deleted at the peer but not at this site, as counted by the last pass of background
     /// verification; `None` until a pass has finished.
@@ -264,7 +264,7 @@ fn link(l: &LinkReport) -> Link {
         versions: l.backlog_versions.filter(|_| is_known),
         bytes: l.backlog_bytes.filter(|_| is_known),
         lag_seconds: l.lag_seconds.filter(|_| is_known),
-        stuck: l.parked_versions + l.braked_versions,
+        stuck: l.parked_versions,
         deleted_at_peer: l.proof.as_ref().and_then(|proof| proof.deleted_at_peer),
         skips_objects: l.is_of_remade_bucket(),
     }
@@ -282,12 +282,12 @@ fn repairs(links: &[Link], peer: &str, is_up: bool, format: Format) -> Vec<Strin
         let (rule, versions) = (&stuck.rule, stuck.stuck);
         all.push(format!(
             "rule {rule}: {versions} versions need manual action; see isthmus rule backlog, then run isthmus rule retry \
-             {rule} or isthmus rule release {rule}"
+             {rule}"
         ));
     }
-    for blocked in links.iter().filter(|l| {
-        matches!(LinkState::parse(&l.state), Some(LinkState::Suspended | LinkState::Blocked | LinkState::Braked))
-    }) {
+    for blocked in
+        links.iter().filter(|l| matches!(LinkState::parse(&l.state), Some(LinkState::Suspended | LinkState::Blocked)))
+    {
         all.push(format!(
             "rule {} is {}: fix that, or accept the loss of its backlog (isthmus peer explain {peer})",
             blocked.rule, blocked.state

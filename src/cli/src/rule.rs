@@ -42,7 +42,7 @@ pub(super) enum RuleCommand {
     Resume(Links),
     /// Show the replication lag of each link, worst first.
     Lag(WatchedArgs),
-    /// Show what is waiting to replicate, including failed versions and held deletes.
+    /// Show what is waiting to replicate, including failed versions.
     Backlog(backlog::Args),
     /// List concurrent writes to the same key at different sites.
     Conflicts(conflicts::Args),
@@ -59,7 +59,7 @@ pub(super) enum RuleCommand {
         #[arg(long, value_name = "VERSION ID", requires = "key")]
         version: Option<String>,
     },
-    /// Replicate the deletes held by a rule's mass-delete brake.
+    /// Let a migration delete the versions that have vanished from its old store.
     Release(release::Args),
     /// Compare a rule's bucket with its peers, and list or repair the differences.
     Verify(verify::Args),

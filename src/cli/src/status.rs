@@ -273,8 +273,7 @@ mod tests {
 
     #[test]
     fn wide_has_more_columns_and_yaml_says_all_of_it() {
-        let link =
-            LinkReport { rule: "r".into(), rpo_seconds: Some(900.0), braked_versions: 7, ..LinkReport::default() };
+        let link = LinkReport { rule: "r".into(), rpo_seconds: Some(900.0), ..LinkReport::default() };
         let drive = |drive, offline| DriveReport {
             drive,
             offline,

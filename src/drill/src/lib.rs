@@ -40,9 +40,6 @@ pub const RULES_MAX: usize = 32;
 /// drill.
 const LIVE_WRITES_MAX: u64 = 200;
 const LIVE_PROBES_MAX: u64 = 50;
-/// The maximum number of test object deletes that a live drill performs at one site. A mass-delete brake with a lower
-/// threshold could be triggered by the drill and hold back users' deletes.
-pub const LIVE_DELETES_MAX: u64 = 2 * (LIVE_WRITES_MAX + 2 * LIVE_PROBES_MAX);
 /// Pause between two probes while the peer serves.
 const PROBE_MILLIS: u64 = 500;
 

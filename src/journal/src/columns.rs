@@ -1,5 +1,5 @@
 //! Decodes the rows of the SQLite and PostgreSQL journals, whose columns have the same names.
-use crate::{Conflict, Error, LinkId, Mapped, Upload, brake, reach, sql};
+use crate::{Conflict, Error, LinkId, Mapped, Upload, delete_hold, reach, sql};
 use isthmus_link::{Checkpoint, Reason, Row, RowState};
 use sqlx::postgres::PgRow;
 use sqlx::sqlite::SqliteRow;
@@ -88,8 +88,14 @@ pub fn link_of(row: &impl Columns) -> Result<LinkId, Error> {
 pub fn checkpoint_of(row: &impl Columns) -> Result<Checkpoint, Error> {
     let committed_through = uint(row, "committed_through")?;
     let reach = row.read::<Option<String>>("reach")?.map(|text| reach::from_text(&text)).transpose()?;
-    let brake = row.read::<Option<String>>("brake")?.map(|text| brake::from_text(&text)).transpose()?;
-    Ok(Checkpoint { cursor: cursor(row, "cursor")?, floor: cursor(row, "floor")?, committed_through, reach, brake })
+    let delete_hold = row.read::<Option<String>>("brake")?.map(|text| delete_hold::from_text(&text)).transpose()?;
+    Ok(Checkpoint {
+        cursor: cursor(row, "cursor")?,
+        floor: cursor(row, "floor")?,
+        committed_through,
+        reach,
+        delete_hold,
+    })
 }
 
 pub fn row_of(row: &impl Columns) -> Result<Row, Error> {

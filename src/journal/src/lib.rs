@@ -6,9 +6,9 @@
 //! resource file is invalid. Only the [`catalog`] of an external bucket has a row for every version.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
-mod brake;
 pub mod catalog;
 mod columns;
+mod delete_hold;
 mod id_map;
 mod pool_queue;
 pub mod postgres;

@@ -11,7 +11,7 @@ macro_rules! define {
             use storage_model::version::VersionId;
             use $crate::columns::{blob, checkpoint_of, conflict_of, link_of, mapped_of, row_of, upload_of};
             use $crate::sql::{int, uint};
-            use $crate::{CONFLICTS_MAX, Conflict, Error, LinkId, Mapped, Upload, brake, reach};
+            use $crate::{CONFLICTS_MAX, Conflict, Error, LinkId, Mapped, Upload, delete_hold, reach};
 
             type Outcome<T> = Result<T, $error>;
 
@@ -45,7 +45,7 @@ macro_rules! define {
                 let put = query(sql).bind(link).bind(blob(&checkpoint.cursor)).bind(blob(&checkpoint.floor));
                 let put =
                     put.bind(int(checkpoint.committed_through)).bind(checkpoint.reach.as_ref().map(reach::to_text));
-                put.bind(checkpoint.brake.as_ref().map(brake::to_text)).execute(db).await?;
+                put.bind(checkpoint.delete_hold.as_ref().map(delete_hold::to_text)).execute(db).await?;
                 Ok(())
             }
 

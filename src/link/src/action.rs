@@ -26,10 +26,6 @@ pub enum Action {
     OrderLeft,
     /// This many versions have become retry rows, in response to `Skip` or `FoundDeleted`.
     Skipped { versions: usize, cause: SkipCause },
-    /// Send the deletes of `DeletesProposed` ahead of the link, then send `DeletesApplied`.
-    SendDeletes { deletes: Vec<Change>, next: Cursor },
-    /// Propose the deletes again later, because the brake holds them or has yet to count the bucket.
-    PostponeDeletes,
     /// Write the checkpoint and retry rows to the journal in one transaction, then send `Recorded { seq }`.
     Record { seq: u64, record: Record },
     /// Send a `Tick` at this time at the latest.
@@ -45,8 +41,8 @@ pub enum Action {
     /// Count the versions in the bucket, then send `Counted`. An estimate is sufficient, and the count of current objects may
     /// stop at `objects_wanted`.
     Count { objects_wanted: u64 },
-    /// Report that the brake has let a mass delete pass.
-    MassDeletePassed,
+    /// Report a mass delete. If the link `stops` for it, start it again after [`Action::Stop`], as a suspended link.
+    MassDelete { stops: bool },
     /// The link has stopped: nothing is in flight, and its progress is saved in the journal.
     Stop,
 }

@@ -117,7 +117,7 @@ pub struct Sending {
     pub relays: bool,
     /// The rule skips the versions that were written before this time.
     pub since: Option<u64>,
-    /// Whether the link is suspended, or its brake holds deletes.
+    /// Whether the link is suspended.
     pub is_held: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Everything that can happen to a link.
 use crate::order::{Mode, PollAnswer};
-use crate::{Change, Failure, MassDeletes, Outcome, PushId, RetryRequest, Scope, Settings, Why};
+use crate::{Change, Failure, Outcome, PushId, RetryRequest, Scope, Settings, Why};
 use storage_core::feed::Cursor;
 use storage_model::version::VersionId;
 
@@ -42,10 +42,6 @@ pub enum Event {
     Idle,
     /// The numbers of versions and, if known, of current objects, in response to [`Action::Count`](crate::Action::Count).
     Counted { versions: u64, objects: Option<u64> },
-    /// From now on, the brake treats a mass delete in this way. A brake that is engaged stays so.
-    MassDeletes(MassDeletes),
-    /// An operator released the deletes held by the mass-delete brake.
-    Release,
     /// A full comparison, including versions older than the rule, confirmed that the peer has everything in this scope.
     Covered { scope: Scope },
     /// The rule was changed, suspended or resumed, and these settings now apply.
@@ -53,13 +49,11 @@ pub enum Event {
     /// An operator asked to retry failed versions now.
     Retry(RetryRequest),
     /// An operator asked to let later changes overtake the selected ones, which become retry rows. Without a key, only the
-    /// blocker and failed changes are selected. Deletes that the brake holds never are.
+    /// blocker and failed changes are selected.
     Skip(RetryRequest),
     /// These versions, which hold up a link in commit order, have been permanently deleted since they were read.
     FoundDeleted(Vec<(String, VersionId)>),
-    /// These permanent deletes, which lie before `next` in the change feed, could go ahead of the link to free a full peer.
-    DeletesProposed { deletes: Vec<Change>, next: Cursor },
-    /// These deletes of an [`Action::SendDeletes`](crate::Action::SendDeletes) were new to the peer, so the brake counts them.
+    /// The caller has sent these permanent deletes ahead of the link, to free a full peer, and they were new to it.
     DeletesApplied(Vec<Change>),
     /// A connection to the peer was established. It replaces any earlier connection and has nothing in flight.
     PeerUp(Mode),

@@ -22,8 +22,6 @@ pub fn settings() -> Settings {
         bandwidth: None,
         window_versions: 4,
         window_bytes: 1 << 20,
-        brake: None,
-        brake_release: 0,
         suspend: false,
     }
 }

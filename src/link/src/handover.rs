@@ -1,7 +1,7 @@
 //! Moves a link's checkpoint back, so that it sends the backlog of keys that it takes over from another rule's link.
 //!
 //! `replicator/state/handovers.rs` saves that backlog before the other link gives up the keys.
-use super::{BrakeState, Checkpoint, ExistingPass, Millis, Reach, Scope, Settings, Since};
+use super::{Checkpoint, DeleteHold, ExistingPass, Millis, Reach, Scope, Settings, Since};
 use serde::{Deserialize, Serialize};
 use storage_core::feed::Cursor;
 
@@ -15,7 +15,8 @@ pub struct Unfinished {
     since: Millis,
     /// Whether only a comparison with the peer can find the backlog.
     compares: bool,
-    brake: Option<BrakeState>,
+    #[serde(rename = "brake")]
+    delete_hold: Option<DeleteHold>,
 }
 
 impl Unfinished {
@@ -30,20 +31,14 @@ impl Unfinished {
             since: since.as_ref().map_or(0, |since| since.at),
             // Reading the feed from its beginning would also send what is older than the rule.
             compares: is_comparing || since.is_some() && checkpoint.floor.is_none(),
-            brake: checkpoint.brake,
+            delete_hold: checkpoint.delete_hold,
         })
     }
 
     /// Adds this backlog to the checkpoint of the link that takes over, which has these settings.
     pub fn add_to(&self, checkpoint: &mut Checkpoint, settings: &Settings) {
-        if let Some(brake) = self.brake.filter(|_| settings.brake.is_some()) {
-            // Deletes that were waiting do not pass for ones from before the rule.
-            let sent_through = if brake.engaged_at.is_some() { 0 } else { self.committed_through };
-            let released_through = brake.released_through.max(sent_through);
-            let idle = BrakeState { engaged_at: None, released_through, release: settings.brake_release };
-            let own = checkpoint.brake.get_or_insert(idle);
-            own.engaged_at = own.engaged_at.or(brake.engaged_at);
-            own.released_through = own.released_through.min(released_through);
+        if let Some(hold) = self.delete_hold {
+            checkpoint.delete_hold = Some(hold.handed_over(checkpoint.delete_hold));
         }
         if settings.existing_objects {
             // The link finds the backlog among the existing objects.
@@ -104,6 +99,7 @@ mod tests {
             (read.scope.filter.prefix.as_str(), read.committed_through, read.since, read.compares),
             ("logs/", 9, 5, true)
         );
-        assert_eq!(read.brake, Some(BrakeState { engaged_at: Some(8), released_through: 7, release: 1 }));
+        let hold = DeleteHold { engaged_at: Some(8), released_through: 7, release: 1, has_suspended: false };
+        assert_eq!(read.delete_hold, Some(hold));
     }
 }

@@ -20,7 +20,6 @@
 extern crate isthmus_support;
 
 mod action;
-mod brake;
 pub mod current;
 mod event;
 mod existing;
@@ -30,6 +29,7 @@ pub mod handover;
 pub mod hiding;
 mod lag;
 mod machine;
+mod mass_delete;
 mod op;
 pub mod order;
 pub mod part;
@@ -48,9 +48,9 @@ pub mod token_bucket;
 mod window;
 
 pub use action::{Action, SkipCause};
-pub use brake::{BrakeState, BrakeThresholds, MassDeletes, RelayedDeletes, is_delete};
 pub use event::Event;
 pub use machine::{Machine, Options, VersionStatus};
+pub use mass_delete::{DeleteHold, MassDeletePolicy, is_delete};
 pub use op::Op;
 pub use part::to_send;
 pub use reason::{Reason, Why};
@@ -163,10 +163,6 @@ pub struct Settings {
     pub window_versions: usize,
     /// The maximum number of bytes in flight. A single version may exceed it.
     pub window_bytes: u64,
-    /// The thresholds of the mass-delete brake, or `None` to disable it.
-    pub brake: Option<BrakeThresholds>,
-    /// The rule's `brakeRelease` counter. Increasing it releases the deletes held by the mass-delete brake.
-    pub brake_release: u64,
     /// Whether the link is paused. It keeps its position in the change feed.
     pub suspend: bool,
 }
@@ -205,8 +201,8 @@ pub struct Checkpoint {
     pub committed_through: Millis,
     /// The state of replicating versions that predate the rule, or `None` if no such state has been saved yet.
     pub reach: Option<Reach>,
-    /// The state of the mass-delete brake, or `None` if none has been saved for this link yet.
-    pub brake: Option<BrakeState>,
+    /// Whether the link has stopped for a mass delete, or `None` if it has not run yet.
+    pub delete_hold: Option<DeleteHold>,
 }
 
 impl Checkpoint {
@@ -288,13 +284,6 @@ pub enum RowState {
     Parked,
 }
 
-/// The changes that a link is holding back because it is suspended or stopping, or its mass-delete brake is engaged.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Holdback {
-    pub all: bool,
-    pub deletes: bool,
-}
-
 word_enum! {
     /// The state of a link, as reports and metrics show it.
     pub enum LinkState {
@@ -304,7 +293,6 @@ word_enum! {
         CatchingUp = "catching_up",
         PeerDown = "peer_down",
         Suspended = "suspended",
-        Braked = "braked",
         Stopped = "stopped",
         /// The link cannot run until an operator acts.
         Blocked = "blocked",
@@ -318,7 +306,7 @@ word_enum! {
 /// A link's statistics for status output and metrics.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct LinkFigures {
-    /// The link's state: live, catching_up, peer_down, suspended, braked or stopped.
+    /// The link's state: live, catching_up, peer_down, suspended or stopped.
     pub state: &'static str,
     /// The commit time of the oldest known unreplicated change, if there is one.
     pub oldest_pending: Option<Millis>,
@@ -333,10 +321,7 @@ pub struct LinkFigures {
     /// The number of parked versions for each reason code. Reasons with no parked versions are omitted.
     pub parked_by: BTreeMap<Reason, u64>,
     pub clock_ahead_versions: u64,
-    /// The number of deletes held by the mass-delete brake, in the part of the change feed read so far.
-    pub braked_versions: u64,
-    pub braked_since: Option<Millis>,
-    /// The number of sent or pending deletes within the brake's time window.
+    /// The number of delivered deletes that were made within the window of the [`MassDeletePolicy`].
     pub recent_deletes: u64,
     pub in_flight: u64,
     /// If set, versions last changed before this time are not replicated.

@@ -3,9 +3,9 @@
 //!
 //! Invariant: a change read from the feed stays outstanding in its batch until it is acknowledged, gets a retry row, or
 //! is discarded by a rewind to the checkpoint. No change before a saved cursor can therefore be lost.
-use super::brake::{Brake, Decision};
 use super::existing::{Existing, FIRST_PLACE};
 use super::lag::{Pending, earliest};
+use super::mass_delete::DeleteCounter;
 use super::order::Mode;
 use super::planted::{self, Planted};
 use super::progress::{LOADED, Progress};
@@ -14,13 +14,14 @@ use super::retry::Rows;
 use super::scope::{self, Item};
 use super::sequence::Sequence;
 use super::window::{Pacer, Queue};
-use super::{Action, Checkpoint, Event, Failure, Millis, PushId, Reason, Record, RelayedDeletes};
+use super::{Action, Checkpoint, DeleteHold, Event, Failure, MassDeletePolicy, Millis, PushId, Reason, Record};
 use super::{Row, Settings, SkipCause, Why};
 use flight::{Flight, Load};
 use ordered::Ordering;
 use std::collections::BTreeMap;
 use storage_core::feed::Cursor;
 
+mod deletes;
 mod delivery;
 mod flight;
 mod intake;
@@ -39,13 +40,14 @@ const CLOCK_SLACK_MS: Millis = 1_000;
 pub struct Options {
     /// The random seed, which is used only for retry jitter.
     pub seed: u64,
-    pub relayed_deletes: RelayedDeletes,
+    /// How the link treats a mass delete, or `None` if it does not count deletes.
+    pub mass_deletes: Option<MassDeletePolicy>,
 }
 
 impl Options {
-    /// The options of a link whose brake counts every delete.
+    /// The options of a link that does not count deletes.
     pub fn seeded(seed: u64) -> Self {
-        Options { seed, relayed_deletes: RelayedDeletes::Counted }
+        Options { seed, mass_deletes: None }
     }
 }
 
@@ -85,9 +87,8 @@ pub struct Machine {
     existing: Existing,
     recorder: Recorder,
     pacer: Pacer,
-    brake: Brake,
-    /// Deletes wait until the bucket's versions are counted.
-    is_counting: bool,
+    deletes: Option<DeleteCounter>,
+    delete_hold: Option<DeleteHold>,
     /// No push before this time: a push reported that the peer is gone, and `PeerDown` has not come yet.
     paused_until: Millis,
     /// The time of the last wake-up that the link requested with [`Action::WakeAt`].
@@ -101,14 +102,14 @@ impl Machine {
     /// Restores a link from its checkpoint and retry rows. The peer is initially considered unreachable.
     pub fn new(settings: Settings, checkpoint: Option<Checkpoint>, rows: Vec<Row>, options: Options) -> Machine {
         let checkpoint = checkpoint.unwrap_or_default();
-        let Checkpoint { cursor, floor, committed_through, reach, brake } = checkpoint.clone();
+        let Checkpoint { cursor, floor, committed_through, reach, delete_hold } = checkpoint.clone();
         let mut existing = Existing::load(reach, settings.existing_objects.then(|| settings.scope()));
         let known = Checkpoint { reach: Some(existing.reach()), ..checkpoint };
 
         // The rule may have changed while no process ran it.
         existing.apply_scope(settings.scope(), cursor.clone(), settings.existing_objects, committed_through);
 
-        let mut machine = Machine {
+        Machine {
             progress: Progress::new(cursor, floor, committed_through, rows.len()),
             existing,
             rows: Rows::load(rows, LOADED, settings.by_arrival),
@@ -129,17 +130,13 @@ impl Machine {
             next_push: 1,
             pending: Pending::default(),
             pacer: Pacer::default(),
-            brake: Brake::load(brake),
-            is_counting: false,
+            deletes: options.mass_deletes.map(DeleteCounter::new),
+            delete_hold,
             paused_until: 0,
             woken_at: None,
             seen_at: 0,
             last_error: None,
-        };
-        if options.relayed_deletes == RelayedDeletes::Trusted {
-            machine.brake.only_from = Some(machine.settings.own_origin.clone());
         }
-        machine
     }
 
     /// Handles an event and returns the actions that the caller must perform, in order.
@@ -167,9 +164,9 @@ impl Machine {
             self.on_clock_back(now);
         }
         self.seen_at = now;
-        self.follow_release_counter(now, &mut out);
 
         self.handle(now, event, &mut out);
+        self.follow_delete_hold(now);
         self.decide(now, &mut out);
         out
     }
@@ -200,15 +197,8 @@ impl Machine {
                 out.push(Action::Skipped { versions, cause: SkipCause::Deleted });
             }
 
-            Event::Counted { versions, objects } => self.brake.set_bucket_size(now, versions, objects),
-            Event::MassDeletes(treatment) => self.brake.mass_deletes = treatment,
-            Event::Release => {
-                if self.brake.release(now) {
-                    self.on_released(out);
-                }
-            }
-            Event::DeletesProposed { deletes, next } => self.on_deletes_proposed(now, deletes, next, out),
-            Event::DeletesApplied(deletes) => self.on_deletes_applied(&deletes),
+            Event::Counted { versions, objects } => self.on_counted(now, versions, objects, out),
+            Event::DeletesApplied(deletes) => deletes.iter().for_each(|delete| self.count_applied(delete)),
 
             Event::Recorded { seq } => self.recorder.recorded(seq),
             Event::RecordFailed { seq } => self.recorder.failed(now, seq),
@@ -246,18 +236,6 @@ impl Machine {
         self.rewind(out);
     }
 
-    /// Starts the brake of a new link, or releases it if the rule's `brakeRelease` has been increased.
-    fn follow_release_counter(&mut self, now: Millis, out: &mut Vec<Action>) {
-        if self.settings.brake.is_some() && self.brake.begin(now, self.settings.brake_release) {
-            self.on_released(out);
-        }
-    }
-
-    /// Returns how many current objects an [`Action::Count`] needs to find at most.
-    fn objects_wanted(&self) -> u64 {
-        self.settings.brake.as_ref().map_or(0, |terms| self.brake.objects_wanted(terms))
-    }
-
     /// Frees the memory that empty collections keep after use.
     fn shrink(&mut self) {
         if self.flights.is_empty() && self.queue.len() == 0 && self.pending.versions == 0 {
@@ -293,7 +271,6 @@ impl Machine {
         self.in_flight_bytes = 0;
         self.in_flight_rows = 0;
         self.pending = Pending::default();
-        self.brake.forget_waiting();
         self.is_caught_up = false;
 
         // The rows of the forgotten batches must go on holding back the floor.
@@ -354,15 +331,7 @@ impl Machine {
         if settings.bandwidth != self.settings.bandwidth {
             self.pacer = Pacer::default();
         }
-        if settings.brake != self.settings.brake {
-            // Waiting deletes were counted under the old terms.
-            self.rewind(out);
-            self.brake.reset_counts();
-        }
         self.settings = settings;
-
-        // A release rewinds. If that waited for the next step, its batch would be taken in ahead of the held deletes.
-        self.follow_release_counter(now, out);
     }
 
     /// Shortens every wait that was scheduled before the clock was set back.
@@ -383,8 +352,8 @@ impl Machine {
             self.rewind(out);
         }
 
-        self.apply_brake(now, out);
-        if self.may_send() && now >= self.paused_until {
+        let awaits_count = self.judge_deletes(now, out);
+        if self.may_send() && now >= self.paused_until && !awaits_count {
             self.push_rows(now, out);
             self.push_ordered(now, out);
             self.push_changes(now, out);
@@ -393,11 +362,6 @@ impl Machine {
         self.set_intake(out);
         self.set_backfill(out);
         self.existing.close();
-
-        let rereads_nothing = self.is_caught_up && self.progress.is_settled() && !self.existing.holds_floor();
-        if rereads_nothing {
-            self.brake.forget_passed();
-        }
 
         self.record(now, out);
         if self.has_drained() {
@@ -413,20 +377,6 @@ impl Machine {
             && self.flights.is_empty()
             && !self.sequence.awaits_publication()
             && self.recorder.is_idle()
-    }
-
-    /// Engages the brake if the queued deletes are a mass delete. Call it before starting transfers, so that none of
-    /// the newly read deletes has been sent.
-    fn apply_brake(&mut self, now: Millis, out: &mut Vec<Action>) {
-        let Some(terms) = &self.settings.brake else { return };
-        let decision = self.brake.decide(now, terms);
-        self.is_counting = matches!(decision, Decision::Count { wait: true, .. });
-        match decision {
-            Decision::Nothing | Decision::Count { ask: false, .. } => {}
-            Decision::Count { ask: true, .. } => out.push(Action::Count { objects_wanted: self.objects_wanted() }),
-            Decision::Passed => out.push(Action::MassDeletePassed),
-            Decision::Engaged => self.rewind(out),
-        }
     }
 
     fn record(&mut self, now: Millis, out: &mut Vec<Action>) {
@@ -453,7 +403,7 @@ impl Machine {
             self.progress.newest_completed().min(before_oldest).min(self.existing.complete_through());
 
         let reach = Some(self.existing.reach());
-        Checkpoint { cursor, floor, committed_through, reach, brake: self.brake.state() }
+        Checkpoint { cursor, floor, committed_through, reach, delete_hold: self.delete_hold }
     }
 
     /// Returns the change feed position before which every change is replicated, by live replication and by the

@@ -78,7 +78,6 @@ pub enum Wait {
     Transfer,
     Retry,
     Parked,
-    Brake,
 }
 
 /// The failure of the change that all others wait for.

@@ -26,8 +26,6 @@ pub enum Planted {
     UnlikeTakenForEqual,
     /// A widened rule does not send the versions that already existed.
     WidenedSendsNothing,
-    /// The cursor passes the deletes that the brake holds.
-    CursorPastBraked,
     /// A suspended link keeps sending the changes it has already read.
     SuspendedGoesOn,
     /// Retention and legal holds are not replicated.

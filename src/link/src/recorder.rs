@@ -36,7 +36,7 @@ impl Recorder {
     }
     /// Whether `checkpoint` differs from the last one submitted to the journal.
     pub(super) fn has_changed(&self, checkpoint: &Checkpoint) -> bool {
-        let decisions = |c: &Checkpoint| (c.cursor.clone(), c.floor.clone(), c.reach.clone(), c.brake);
+        let decisions = |c: &Checkpoint| (c.cursor.clone(), c.floor.clone(), c.reach.clone(), c.delete_hold);
         decisions(checkpoint) != decisions(&self.last)
     }
 

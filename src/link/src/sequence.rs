@@ -22,8 +22,6 @@ const BLOCKER_PAUSE_MAX_MS: Millis = 5_000;
 /// The state of a numbered change on its way to publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The change is a delete that the mass-delete brake holds.
-    Held,
     Waiting,
     Flying,
     /// The change has failed, and has a row in [`Sequence::failures`].
@@ -105,11 +103,11 @@ impl Sequence {
     }
 
     /// Numbers changes that must become visible together.
-    pub fn push_batch(&mut self, batch: Vec<(Item, Stage)>) {
+    pub fn push_batch(&mut self, batch: Vec<Item>) {
         let batch_start = self.next;
         let count = batch.len();
 
-        for (index, (item, stage)) in batch.into_iter().enumerate() {
+        for (index, item) in batch.into_iter().enumerate() {
             let removes_marker = item.change.version.purged().is_some_and(|purge| purge.removes_marker());
             let spare = removes_marker.then(|| self.next_slot(batch_start));
             let slot = Slot { ends_batch: index + 1 == count, ..self.next_slot(batch_start) };
@@ -117,8 +115,8 @@ impl Sequence {
 
             let source = self.source_of(&item, batch_start);
             self.by_version.insert((item.row_id(), number));
-            self.entries.insert(number, Entry { item, stage, slot, spare });
-            self.set(number, stage);
+            self.entries.insert(number, Entry { item, stage: Stage::Waiting, slot, spare });
+            self.set(number, Stage::Waiting);
 
             // Once its source is published, the peer makes the copy from its own data.
             if let Some(source) = source {
@@ -323,7 +321,7 @@ impl Sequence {
             Stage::Flying => return None,
             Stage::Staged(outcome) => outcome,
             // Only the answer was lost.
-            Stage::Held | Stage::Waiting | Stage::Failed => Outcome::Applied,
+            Stage::Waiting | Stage::Failed => Outcome::Applied,
         };
         Some((self.remove(number), outcome))
     }

@@ -1,7 +1,8 @@
 //! Tests the link's state machine: one scenario per behaviour, and a randomized test that no change is lost. The tests
-//! of `link/brake.rs` and `link/scope.rs` share its fixtures.
+//! of `link/scope.rs` share its fixtures.
 mod arrival;
 mod delivery;
+mod mass_delete;
 mod ordered;
 mod past;
 mod rows;
@@ -57,10 +58,6 @@ pub(super) fn pushes(actions: &[Action]) -> Vec<PushId> {
         _ => None,
     };
     actions.iter().filter_map(id).collect()
-}
-
-pub(super) fn is_count(action: &Action) -> bool {
-    matches!(action, Action::Count { .. })
 }
 
 pub(super) fn record(actions: &[Action]) -> Option<(u64, Record)> {

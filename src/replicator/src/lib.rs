@@ -155,8 +155,9 @@ impl Replicator {
         let (namespace, changed) = Default::default();
         let endpoints =
             Arc::new(with_clones!(Endpoints { site, rules, members, channel, journal; namespace, changed }));
-        let links = Arc::new(with_clones!(Links::new(site, shared, refs, drills, members, comparer, tasks)));
         let suspensions = Arc::new(with_clones!(SuspensionStore::new(journal, store, replan)));
+        let links =
+            Arc::new(with_clones!(Links::new(site, shared, refs, drills, members, suspensions, comparer, tasks)));
         let observations = &refill.observations;
         let status = with_clones!(LinkStatus { observations, store, site, rules, links, suspensions, members, clock });
         let elsewhere = Arc::new(with_clones!(monitoring::elsewhere::Elsewhere::new(shared, status, refill)));

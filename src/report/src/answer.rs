@@ -9,17 +9,28 @@ pub struct Suspended {
     pub by: String,
     /// When the link was suspended, in Unix milliseconds; absent if a resource suspends it.
     pub since: Option<u64>,
+    /// Whether the link has suspended itself after a mass delete. `by` is then the command that has the same effect.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_mass_delete: bool,
 }
 
 impl Suspended {
-    /// Returns [`Suspended::by`] with the spelling of the manual.
+    /// Says what has suspended the link.
     pub fn cause(&self) -> String {
+        if self.is_mass_delete {
+            return format!("suspended after a mass delete; to send the remaining deletes: {}", self.remedy());
+        }
+        self.spelled()
+    }
+
+    /// Returns [`Suspended::by`] with the spelling of the manual.
+    fn spelled(&self) -> String {
         self.by.replace("suspend --rule", "rule suspend").replace("suspend --peer", "peer suspend")
     }
 
     /// Returns the command that ends the suspension, or says which field to change.
     pub(crate) fn remedy(&self) -> String {
-        let cause = isthmus_support::words::printable(&self.cause());
+        let cause = isthmus_support::words::printable(&self.spelled());
         if self.since.is_some() { cause.replacen("suspend", "resume", 1) } else { format!("change {cause}") }
     }
 }
@@ -82,24 +93,10 @@ impl ConflictReport {
     }
 }
 
-/// The number of deletes that `isthmus rule release` released.
+/// The number of vanished versions that `isthmus rule release` lets a migration delete.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ReleaseReport {
     pub deletes: u64,
-}
-
-/// A delete that a mass-delete brake is holding.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct DeleteReport {
-    pub rule: String,
-    pub bucket: String,
-    pub peer: String,
-    pub key: String,
-    /// The delete marker, or the version that was permanently deleted.
-    pub version_id: String,
-    pub is_permanent: bool,
-    /// Commit time, in Unix milliseconds.
-    pub pending_since: u64,
 }
 
 /// The number of versions that `isthmus rule retry` resends.
@@ -141,7 +138,7 @@ pub struct Place {
     pub rule: String,
     pub peer: String,
     /// One of `there`, `not_in_scope`, `flying` (in flight), `pending`, `failed`, `parked`, `clock_ahead`, `suspended`,
-    /// `braked`, `blocked`, `deleted_at_peer` and `unknown`.
+    /// `blocked`, `deleted_at_peer` and `unknown`.
     pub state: String,
     /// An explanation of the state; may be empty.
     pub why: String,
@@ -165,7 +162,6 @@ word_enum! {
         Parked = "parked",
         ClockAhead = "clock_ahead",
         Suspended = "suspended",
-        Braked = "braked",
         Blocked = "blocked",
         DeletedAtPeer = "deleted_at_peer",
         Unknown = "unknown",

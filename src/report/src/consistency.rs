@@ -79,8 +79,6 @@ pub struct Blocker {
     pub bytes: u64,
     /// Whether an attempt to send it has failed.
     pub has_failed: bool,
-    /// Whether it is a delete that the brake holds. It can only be released.
-    pub is_braked: bool,
 }
 
 /// The state of the replica that one link writes.
@@ -121,10 +119,10 @@ impl Consistency {
             text += "; one version per round trip, because the peer has an external store";
         }
         if let Some(blocker) = &self.blocker {
-            let what = match blocker {
-                Blocker { is_braked: true, .. } => "whose delete the brake holds".into(),
-                Blocker { has_failed: true, .. } => "which has failed to replicate".into(),
-                _ => format!("whose {} are being sent", bytes(blocker.bytes)),
+            let what = if blocker.has_failed {
+                "which has failed to replicate".into()
+            } else {
+                format!("whose {} are being sent", bytes(blocker.bytes))
             };
             text += &format!("; later changes wait for {}, {what}", blocker.key.as_deref().unwrap_or("one object"));
         }
@@ -134,9 +132,6 @@ impl Consistency {
     /// Says how to end the wait for the blocker. The text ends with the command.
     pub fn way_out(&self) -> Option<String> {
         let (Consistency { rule, peer, .. }, blocker) = (self, self.blocker.as_ref()?);
-        if blocker.is_braked {
-            return Some(format!("to replicate the deletes: isthmus rule release {rule}"));
-        }
         let version = format!("--key={} --version {}", shell_word(blocker.key.as_ref()?), blocker.version_id);
         Some(format!("to give up consistency until it arrives: isthmus rule skip {rule} --peer {peer} {version}"))
     }

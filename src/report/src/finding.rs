@@ -54,7 +54,6 @@ codes! {
     ResourceDegraded: "resources with a failing condition", "isthmus status";
     VersionsParked: "parked versions", "isthmus rule backlog --parked";
     NotConsistent: "replicas that lack a skipped version", "isthmus rule backlog --failed";
-    MassDelete: "links with deletes held by the mass-delete brake", "isthmus rule backlog --deletes";
     Suspended: "suspended links", "isthmus status";
     PeerLostData: "links resyncing a peer", "isthmus status";
     ConditionFailed: "links that need manual action", "isthmus status";

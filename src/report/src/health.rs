@@ -216,7 +216,6 @@ impl Code {
         match self {
             Code::PeerDown => link.state() == LinkState::PeerDown,
             Code::VersionsParked => link.parked_versions > 0,
-            Code::MassDelete => link.braked_since.is_some(),
             Code::Suspended => link.suspended.is_some(),
             Code::PeerLostData => link.refills_peer(),
             Code::ConditionFailed => {
@@ -244,16 +243,17 @@ fn add_links(all: &mut Findings, report: &SiteReport) {
         let count = select(code).count();
         all.add(code, count, format!("{before}{count} of {of} links {after}"));
     };
-    let remedy = links.iter().find_map(|l| l.suspended.as_ref()).map(Suspended::remedy).unwrap_or_default();
-    add(Code::Suspended, "", &format!("suspended: {remedy}"));
+    // Resuming a link after a mass delete is a decision, so the operator must hear of that reason first.
+    let first = links.iter().filter_map(|link| link.suspended.as_ref()).min_by_key(|it| !it.is_mass_delete);
+    let why = match first {
+        Some(suspended) if suspended.is_mass_delete => suspended.cause(),
+        other => format!("suspended: {}", other.map(Suspended::remedy).unwrap_or_default()),
+    };
+    add(Code::Suspended, "", &why);
     add(Code::PeerLostData, "", "are resyncing a peer that lost data: see the WHY column");
     add(Code::ConditionFailed, "", "need manual action: see the WHY column");
     add(Code::Late, "", "exceed their lag objective: isthmus rule lag");
     add(Code::LagUnknown, "the lag of ", "is unknown: see the WHY column, and try again in a few seconds");
-
-    let braked = select(Code::MassDelete).count();
-    let message = format!("the mass-delete brake is holding deletes on {braked} links");
-    all.add(Code::MassDelete, braked, message + ": restore the objects, or run isthmus rule release RULE");
 
     let parked = links.iter().map(|l| l.parked_versions as usize).sum();
     let remedy = "see isthmus rule backlog --parked, fix the cause, then run isthmus rule retry --all";
@@ -368,7 +368,6 @@ mod tests {
             ("InventoryFails", SiteReport { store: Some(inventory), ..SiteReport::default() }),
             ("ClockOff", SiteReport { peers: vec![clock(60_000), clock(-600_000)], ..SiteReport::default() }),
             ("VersionsParked", link(|l| l.parked_versions = 1)),
-            ("MassDelete", link(|l| l.braked_since = Some(1))),
             ("Suspended", link(|l| l.suspended = Some(Suspended::default()))),
             (
                 "LagUnknown",
@@ -423,9 +422,18 @@ mod tests {
             (concat!("isthmus", " suspend --rule logs --peer ams"), Some(1), "isthmus rule resume logs --peer ams"),
             ("spec.suspend of Peer ams", None, "change spec.suspend of Peer ams"),
         ] {
-            let report = link(|l| l.suspended = Some(Suspended { by: by.into(), since }));
+            let report = link(|l| l.suspended = Some(Suspended { by: by.into(), since, is_mass_delete: false }));
             assert_eq!(report.findings()[0].message, format!("1 of 1 links suspended: {remedy}"));
         }
+    }
+
+    #[test]
+    fn a_link_that_has_suspended_itself_says_why() {
+        let by = concat!("isthmus", " suspend --rule logs --peer ams");
+        let report = link(|l| l.suspended = Some(Suspended { by: by.into(), since: Some(1), is_mass_delete: true }));
+        let why = "suspended after a mass delete; to send the remaining deletes: isthmus rule resume logs --peer ams";
+        assert_eq!(report.findings()[0].message, format!("1 of 1 links {why}"));
+        assert_eq!(crate::verdict::why(&report.links[0]), why);
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub struct LinkReport {
     /// Whether the link reads from the peer and writes to the local bucket.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_import: bool,
-    /// One of `live`, `catching_up`, `peer_down`, `suspended`, `braked`, `stopped`, `blocked` and `standby` (another
+    /// One of `live`, `catching_up`, `peer_down`, `suspended`, `stopped`, `blocked` and `standby` (another
     /// process owns the link). Empty while the link is starting.
     pub state: String,
     /// Time of this snapshot, in Unix milliseconds.
@@ -60,13 +60,7 @@ pub struct LinkReport {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parked_by: BTreeMap<String, u64>,
     pub clock_ahead_versions: u64,
-    /// The number of deletes held by the mass-delete brake. They are included in the backlog and the lag.
-    #[serde(default)]
-    pub braked_versions: u64,
-    /// When the brake engaged, in Unix milliseconds; absent if it has not.
-    #[serde(default)]
-    pub braked_since: Option<u64>,
-    /// The number of deletes that the mass-delete brake has let through within its time window.
+    /// The number of deletes of the last ten minutes that the link has replicated.
     #[serde(default)]
     pub recent_deletes: u64,
     /// The rule skips versions last changed before this time, in Unix milliseconds; absent if it replicates everything.
@@ -217,7 +211,7 @@ impl LinkReport {
     pub fn is_running(&self) -> bool {
         match self.state() {
             LinkState::Standby => self.suspended.is_none() && self.runs_at_owner == Some(true),
-            state => matches!(state, LinkState::Live | LinkState::CatchingUp | LinkState::Braked),
+            state => matches!(state, LinkState::Live | LinkState::CatchingUp),
         }
     }
 
@@ -280,8 +274,6 @@ impl LinkReport {
             parked_versions: shown.parked_versions,
             parked_by: shown.parked_by.iter().map(|(reason, n)| (reason.word().into(), *n)).collect(),
             clock_ahead_versions: shown.clock_ahead_versions,
-            braked_versions: shown.braked_versions,
-            braked_since: shown.braked_since,
             recent_deletes: shown.recent_deletes,
             copies_since: shown.copies_since,
             compares: shown.compares,
@@ -306,14 +298,14 @@ impl LinkReport {
     }
 
     /// Whether the link should be replicating and have a known lag: this process owns it, the peer is up, and it is not
-    /// suspended, braked or blocked by a condition.
+    /// suspended or blocked by a condition.
     pub fn is_expected_to_run(&self) -> bool {
         !self.is_held() && !matches!(self.state(), LinkState::Standby | LinkState::PeerDown)
     }
 
     /// Whether the link needs manual action before it can continue normally.
     pub fn is_held(&self) -> bool {
-        self.suspended.is_some() || self.braked_since.is_some() || !self.conditions.is_empty()
+        self.suspended.is_some() || !self.conditions.is_empty()
     }
 
     /// Adds the conditions found for the link's source and destination buckets.

@@ -16,7 +16,7 @@ pub struct ProtectionReport {
     pub unsent: Vec<Unsent>,
     /// The replicated buckets in which noncurrent versions never expire; absent if the store does not say.
     pub unbounded_history: Option<Vec<String>>,
-    /// The buckets in which a mass delete was replicated within the last hour, because it can be undone.
+    /// The buckets in which a mass delete was replicated within the last hour.
     pub mass_deletes: Vec<String>,
     /// The buckets for which `unsent` is incomplete or out of date.
     pub unchecked: Vec<Unchecked>,

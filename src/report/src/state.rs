@@ -50,8 +50,6 @@ word_enum! {
         Suspended = "suspended",
         /// The lag exceeds the rule's objective. Only the tone tells this from [`State::Behind`].
         FarBehind = "behind",
-        /// The mass-delete brake holds deletes back.
-        Braked = "braked",
         Parked = "parked",
         InConflict = "in conflict",
         /// One of the sites runs a release that cannot take part.
@@ -110,7 +108,6 @@ impl State {
             LinkState::PeerDown => State::Unreachable,
             LinkState::Blocked | LinkState::Stopped => State::Blocked,
             state if state == LinkState::Suspended || has(Code::Suspended) => State::Suspended,
-            _ if has(Code::MassDelete) => State::Braked,
             _ if has(Code::VersionsParked) => State::Parked,
             _ if link.feed_stalls || has(Code::ConditionFailed) => State::Failing,
             LinkState::Starting => State::Starting,
@@ -161,7 +158,6 @@ impl State {
             VersionState::Failed | VersionState::ClockAhead => State::Retrying,
             VersionState::Parked => State::Parked,
             VersionState::Suspended => State::Suspended,
-            VersionState::Braked => State::Braked,
             VersionState::Blocked => State::Blocked,
             VersionState::DeletedAtPeer => State::Deleted,
             VersionState::Unknown => State::Unknown,
@@ -197,7 +193,6 @@ mod tests {
     fn a_link_that_another_process_owns_shows_what_holds_it() {
         let elsewhere = LinkReport { state: "standby".into(), ..live(Some(0.0)) };
         assert_eq!(State::of_link(&elsewhere), State::Current);
-        assert_eq!(State::of_link(&LinkReport { braked_since: Some(1), ..elsewhere.clone() }), State::Braked);
         assert_eq!(State::of_link(&LinkReport { suspended: Some(Default::default()), ..elsewhere }), State::Suspended);
     }
 

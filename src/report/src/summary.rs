@@ -22,7 +22,7 @@ fn problem(link: &LinkReport) -> (Urgency, &str) {
     let first = |urgency: Urgency, codes: &[Code]| Some((urgency, codes.iter().find(|it| it.affects(link))?.word()));
     let blocked = matches!(link.state(), LinkState::Blocked | LinkState::Stopped).then_some("Blocked");
     let blocked = link.conditions.first().map(|condition| condition.reason.word()).or(blocked);
-    first(Urgency::NeedsAction, &[Code::MassDelete, Code::VersionsParked])
+    first(Urgency::NeedsAction, &[Code::VersionsParked])
         .or_else(|| first(waiting, &[Code::Suspended]))
         .or(blocked.map(|reason| (Urgency::NeedsAction, reason)))
         .or_else(|| first(waiting, &[Code::PeerDown]))

@@ -20,7 +20,7 @@ pub fn backlog(link: &LinkReport) -> String {
     }
 }
 
-/// The number of recent deletes from which they are shown, long before a brake holds any back.
+/// The number of recent deletes from which they are shown, long before they count as a mass delete.
 const DELETES_SHOWN_MIN: u64 = 1_000;
 
 /// Returns the reason why a link is not replicating or, if nothing blocks it, its last error.
@@ -35,23 +35,17 @@ pub fn why(link: &LinkReport) -> String {
              up; check time synchronization (NTP)"
         );
     }
-    match (&link.suspended, link.braked_since, &link.last_error) {
-        (Some(held), ..) => held.since.map_or(held.cause(), |at| format!("{}, {}", held.cause(), utc(at))),
-        (None, Some(since), _) => {
-            let (deletes, since) = (link.braked_versions, utc(since));
-            format!(
-                "MassDelete: {deletes} deletes held since {since}; to replicate them, run isthmus rule release {}",
-                link.rule
-            )
-        }
-        (None, None, Some(error)) => error.clone(),
-        (None, None, None) if link.recent_deletes >= DELETES_SHOWN_MIN => {
+    match (&link.suspended, &link.last_error) {
+        (Some(held), _) if held.is_mass_delete => held.cause(),
+        (Some(held), _) => held.since.map_or(held.cause(), |at| format!("{}, {}", held.cause(), utc(at))),
+        (None, Some(error)) => error.clone(),
+        (None, None) if link.recent_deletes >= DELETES_SHOWN_MIN => {
             let (deletes, rule) = (link.recent_deletes, &link.rule);
             format!(
                 "{deletes} deletes were replicated recently; if that is unexpected, run isthmus rule suspend {rule}"
             )
         }
-        (None, None, None) => "-".into(),
+        (None, None) => "-".into(),
     }
 }
 
@@ -59,9 +53,8 @@ pub fn why(link: &LinkReport) -> String {
 pub fn awaits_operator(link: &LinkReport) -> Option<String> {
     let LinkReport { rule, bucket, peer, .. } = link;
     let what = if let Some(suspended) = &link.suspended {
-        format!("is suspended; {}{}", if suspended.since.is_some() { "run: " } else { "" }, suspended.remedy())
-    } else if link.braked_since.is_some() {
-        format!("is braked; to replicate its deletes, run: isthmus rule release {rule}")
+        let reason = if suspended.is_mass_delete { " after a mass delete" } else { "" };
+        format!("is suspended{reason}; {}{}", if suspended.since.is_some() { "run: " } else { "" }, suspended.remedy())
     } else if link.parked_versions > 0 {
         format!("has parked versions; fix their cause, and run: isthmus rule retry {rule}")
     } else {
@@ -104,7 +97,7 @@ mod tests {
     use crate::PeerReport;
 
     #[test]
-    fn many_deletes_are_shown_before_a_brake_holds_them() {
+    fn many_deletes_are_shown_before_they_are_a_mass_delete() {
         let of = |recent_deletes| why(&LinkReport { rule: "logs".into(), recent_deletes, ..LinkReport::default() });
         assert_eq!(of(DELETES_SHOWN_MIN - 1), "-");
         assert!(of(1_200).contains("1200 deletes") && of(1_200).contains("isthmus rule suspend logs"));

@@ -12,8 +12,7 @@ use super::resource::site::{SiteSpec, StoreS3};
 use super::resource::store_user::StoreUserSpec;
 use super::resource::{Peer, ReplicationRule, Site, StoreUser};
 use super::{
-    Brake, Destination, Direction, FarDoc, FileRef, Filter, ForeignDoc, Grant, PeerDoc, Replicate, Rule, SiteDoc,
-    StoreUserDoc,
+    Destination, Direction, FarDoc, FileRef, Filter, ForeignDoc, Grant, PeerDoc, Replicate, Rule, SiteDoc, StoreUserDoc,
 };
 use std::net::IpAddr;
 use storage_core::access::{Owner, Policy};
@@ -193,7 +192,6 @@ pub(super) fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rul
         read_from_peers: is_on(&spec.read_from_peers),
         is_bulk: spec.transfer_class == TransferClass::Bulk,
         commit_order: spec.ordering == Ordering::CommitOrder,
-        brake: brake(&spec.brake)?,
         brake_release: u64::try_from(spec.brake_release).unwrap_or(0),
         bandwidth: parse_rate("spec.bandwidthLimit", &spec.bandwidth_limit)?,
         rpo_millis: rpo.map(|rpo| parse_millis("spec.recoveryPointObjective", rpo)).transpose()?,
@@ -201,19 +199,10 @@ pub(super) fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rul
         synchronous: spec.synchronous.as_ref().map(synchronous).transpose()?,
         suspend: spec.suspend,
         kms_key: spec.kms_key.clone(),
-        hold_recoverable_deletes: spec.hold_recoverable_deletes,
         recovery_window: spec.recovery_window.clone(),
         order_with_window: spec.order_with_window,
         awaits_default_forward: false,
         generation,
-    })
-}
-
-pub(super) fn brake(spec: &super::resource::replication_rule::Brake) -> Result<Brake, UnusableField> {
-    Ok(Brake {
-        percent: u32::try_from(spec.percent).unwrap_or(1),
-        window_millis: parse_millis("spec.brake.window", &spec.window)?,
-        versions_min: u64::try_from(spec.min_versions).unwrap_or(1),
     })
 }
 

@@ -101,10 +101,7 @@ impl Class {
         let shares_names = !spec.bucket_name_prefix.contains("{namespace}.");
         let all = [
             (is_unlimited, "a team can fill the drives: set quota.perNamespace and quota.buckets"),
-            (
-                keeps_deleted,
-                "deleted versions can fill the peers, and mass deletes block a failover: set recoveryWindow",
-            ),
+            (keeps_deleted, "deleted versions can fill the peers: set recoveryWindow"),
             (!spec.strict, "a SiteReplication can copy the buckets, and retained ones stay public: set strict to true"),
             (shares_names, "teams can take the same names: set bucketNamePrefix to \"{namespace}.\" in new classes"),
         ];

@@ -1,6 +1,6 @@
 //! Imports: rules that replicate an external bucket into a local one, and their validation.
 use super::cause::ProblemCause;
-use super::{Brake, Destination, Filter, Objection, Replicate, Resources, Rule, objection};
+use super::{Destination, Filter, Objection, Replicate, Resources, Rule, objection};
 
 /// The most versions and bytes that an import has in flight. Each version takes at least one HTTP request to the source.
 pub(super) const WINDOW: (usize, u64) = (192, 128 << 20);
@@ -17,7 +17,7 @@ pub enum Direction {
 }
 
 impl Rule {
-    /// Creates the rule that keeps `bucket` equal to the bucket of the same name at `peer`. It has no mass-delete brake.
+    /// Creates the rule that keeps `bucket` equal to the bucket of the same name at `peer`.
     pub fn mirror(uid: String, name: String, site: &str, bucket: &str, peer: &str) -> Rule {
         let source = Destination { peer: peer.into(), bucket: bucket.into(), bandwidth: None, suspend: false };
         Rule {
@@ -42,14 +42,12 @@ impl Rule {
             read_from_peers: false,
             is_bulk: false,
             commit_order: false,
-            brake: Brake { percent: 100, window_millis: 1_000, versions_min: u64::MAX },
             brake_release: 0,
             bandwidth: None,
             rpo_millis: None,
             deciding_site: None,
             synchronous: None,
             kms_key: None,
-            hold_recoverable_deletes: None,
             recovery_window: None,
             order_with_window: None,
             awaits_default_forward: false,

@@ -43,7 +43,7 @@ pub mod watch_kube;
 
 pub use claim_id::ClaimId;
 pub use import::Direction;
-pub use isthmus_link::{BrakeThresholds as Brake, Filter};
+pub use isthmus_link::Filter;
 pub use resource::peer::Dialect;
 pub use resources::{AcceptedSpec, Resources};
 pub use storage_core::feed::delivery::Synchronous;
@@ -287,9 +287,7 @@ pub struct Rule {
     pub is_bulk: bool,
     /// Whether versions are applied at the peer in commit order.
     pub commit_order: bool,
-    /// The thresholds of the mass-delete brake.
-    pub brake: Brake,
-    /// A counter that releases the deletes held by the brake when it is increased.
+    /// The rule's `brakeRelease`. It only tells whether a brake that an earlier release left engaged had been released.
     pub brake_release: u64,
     /// The bandwidth limit for all of the rule's destinations, in bytes per second.
     pub bandwidth: Option<u64>,
@@ -301,8 +299,6 @@ pub struct Rule {
     pub synchronous: Option<Synchronous>,
     /// The SSE-KMS key that encrypts new replicas.
     pub kms_key: Option<String>,
-    /// Whether the brake holds mass deletes that a recovery window could undo, or `None` for the default.
-    pub hold_recoverable_deletes: Option<bool>,
     /// The recovery window that the rule follows: a number of days such as `30d`, or `inherit`.
     pub recovery_window: Option<String>,
     /// Whether the recovery window selects commit order, or `None` for the default.
@@ -403,8 +399,6 @@ pub fn link_settings(rule: &Rule, destination: &Destination, site: &SiteDoc, far
             FarDoc::Site(_) => SITE_WINDOW_BYTES / share.min(2) as u64,
             FarDoc::S3(_) => window_bytes / share as u64,
         },
-        brake: Some(rule.brake),
-        brake_release: rule.brake_release,
         suspend: site.suspend || far.is_suspended() || rule.suspend || destination.suspend,
     }
 }

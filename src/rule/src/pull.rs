@@ -13,7 +13,7 @@ pub fn copies<'a>(set: &'a Resources, site: &'a str) -> impl Iterator<Item = (&'
     set.links_of(site).filter(|(rule, to)| !rule.is_import() && set.foreign.contains_key(&to.peer))
 }
 
-/// Returns the import that reads what `sender` writes to `copy`. It deletes nothing, and has no mass-delete brake.
+/// Returns the import that reads what `sender` writes to `copy`. It deletes nothing.
 pub fn rule(sender: &Rule, copy: &Destination) -> Rule {
     let uid = derive_uid(&sender.site, "Restore", &sender.uid, &copy.peer);
     let name = format!("{PREFIX}{}:{}", sender.name, copy.peer);

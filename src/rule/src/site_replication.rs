@@ -2,7 +2,7 @@
 pub mod ordering;
 pub mod recovery_window;
 
-use super::accept::{UnusableField, brake, is_on, parse_duration, parse_rate};
+use super::accept::{UnusableField, is_on, parse_duration, parse_rate};
 use super::bucket_class::Class;
 use super::cause::ProblemCause;
 use super::days::window_days;
@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::bucket_pattern;
-use storage_core::shared_buckets::stream::{Leftovers, PAGE_VERSIONS};
 use storage_core::shared_buckets::{ClassScope, Scope, Window, Windows};
 
 /// The beginning of the name of every generated rule. No resource can have a colon in its name.
@@ -91,14 +90,12 @@ impl SiteGroup {
             read_from_peers: is_on(&template.read_from_peers),
             is_bulk: template.transfer_class == TransferClass::Bulk,
             commit_order: false,
-            brake: brake(&template.brake)?,
             brake_release: 0,
             bandwidth: parse_rate("spec.template.bandwidthLimit", &template.bandwidth_limit)?,
             rpo_millis: template.recovery_point_objective.as_ref().and_then(parse_duration),
             deciding_site: None,
             synchronous: None,
             kms_key: None,
-            hold_recoverable_deletes: None,
             recovery_window: None,
             order_with_window: None,
             awaits_default_forward: false,
@@ -394,13 +391,6 @@ impl Member {
         self.orderings.orders(bucket, own).unwrap_or_else(|| publishes && self.recovers(bucket, class))
     }
 
-    /// Whether the template's mass-delete brake keeps the peer from emptying its copy of a deleted bucket.
-    pub fn holds(&self, leftovers: &Leftovers) -> bool {
-        let SiteGroup { rule, spec, .. } = &*self.group;
-        let is_mass = leftovers.versions.len() as u64 >= rule.brake.versions_min.min(PAGE_VERSIONS as u64);
-        is_mass && recovery_window::asks_for_brake(rule, spec.template.hold_recoverable_deletes)
-    }
-
     /// Returns the days of the recovery window that the buckets of the SiteReplication have, unless they have their own setting.
     pub fn recovery_days(&self) -> Option<u32> {
         let Selection { include, exclude } = &self.buckets;
@@ -460,11 +450,6 @@ impl Member {
             ..Scope::default()
         });
         of_classes.chain([Scope { include, exclude, sends, receives, settings, history_days, class: None }]).collect()
-    }
-
-    /// Whether this class lists the peer, and is strict.
-    pub fn is_strict(&self, class: Option<&str>) -> bool {
-        self.class(class).is_some_and(|class| class.spec.strict)
     }
 
     fn class(&self, name: Option<&str>) -> Option<&Arc<Class>> {

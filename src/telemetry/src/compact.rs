@@ -65,7 +65,7 @@ pub(super) fn is_troubled(link: &Member, now: u64) -> bool {
     let usual_seconds = if link.unscanned_since.is_some() { 600.0 } else { LAG_SECONDS_MAX };
     let allowed_seconds = link.rpo_seconds.map_or(usual_seconds, |rpo| rpo.min(usual_seconds));
     link.complete_until().is_some_and(|at| now.saturating_sub(at) as f64 / 1000.0 > allowed_seconds)
-        || link.gauges.backlog.is_some_and(|it| it.versions > BACKLOG_VERSIONS_MAX || it.braked + it.clock_ahead > 0)
+        || link.gauges.backlog.is_some_and(|it| it.versions > BACKLOG_VERSIONS_MAX || it.clock_ahead > 0)
         || link.gauges.parked.is_some_and(|parked| parked.iter().any(|versions| *versions > 0))
         || link.feed_state.is_some_and(|state| state != "live")
         || link.state == Some(LinkState::Blocked.word())

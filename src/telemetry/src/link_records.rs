@@ -81,7 +81,6 @@ impl LinkRecords {
             oldest_pending: report.oldest_pending,
             versions,
             bytes,
-            braked: report.braked_versions,
             clock_ahead: report.clock_ahead_versions,
         });
         let mut state = self.state.lock();

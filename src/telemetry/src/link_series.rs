@@ -14,8 +14,8 @@ use std::fmt;
 use std::sync::Arc;
 
 /// All link states. The gauge of a link's current state is 1, and the others are 0.
-pub(super) const LINK_STATES: [&str; 8] =
-    ["live", "catching_up", "peer_down", "suspended", "braked", "stopped", "blocked", "standby"];
+pub(super) const LINK_STATES: [&str; 7] =
+    ["live", "catching_up", "peer_down", "suspended", "stopped", "blocked", "standby"];
 
 /// Every state of a link's change feed. The gauge of the current state is 1, and the others are 0.
 const FEED_STATES: [&str; 3] = ["live", "incomplete", "expired"];
@@ -141,7 +141,6 @@ fn encode_gauges(to: &mut DescriptorEncoder<'_>, rows: &[Row]) -> fmt::Result {
     gauge(to, "link_backlog_versions", rows, |row| row.sum(|link| Some(link.gauges.backlog?.versions)))?;
     gauge(to, "link_backlog_bytes", rows, |row| row.sum(|link| Some(link.gauges.backlog?.bytes)))?;
     gauge(to, "link_clock_ahead_versions", rows, |row| row.sum(|link| Some(link.gauges.backlog?.clock_ahead)))?;
-    gauge(to, "link_braked_versions", rows, |row| row.sum(|link| Some(link.gauges.backlog?.braked)))?;
     gauges(to, "link_parked_versions", rows, ("reason", &Reason::PARK.map(Reason::word)), |row, index| {
         row.sum(|link| Some(link.gauges.parked?[index]))
     })?;

@@ -58,7 +58,6 @@ pub(super) struct Backlog {
     pub oldest_pending: Option<u64>,
     pub versions: u64,
     pub bytes: u64,
-    pub braked: u64,
     pub clock_ahead: u64,
 }
 

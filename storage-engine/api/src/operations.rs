@@ -282,7 +282,7 @@ operations! {
             run: objects.migrations.forwarding(request).await.map(Some),
         }
 
-        /// Reads or changes the store's copy of suspensions and engaged brakes.
+        /// Reads or changes the store's copy of suspensions.
         fn holds(request: holds::Request) -> Option<Holds> {
             wire: json(holds::OPERATION),
             send: Repeated(BRIEF),

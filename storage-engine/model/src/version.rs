@@ -137,7 +137,7 @@ impl Birth {
     }
 
     /// Records that this delete marker's key had no versions, or had already been deleted by a client. The markers of a
-    /// restore have this flag too, because it exempts a marker from the mass-delete brake.
+    /// restore have this flag too, because such a marker does not count towards a mass delete.
     pub fn set_hides_nothing(&mut self) {
         self.unknown.put(HIDES_NOTHING, &true);
     }

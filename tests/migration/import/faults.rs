@@ -1,4 +1,4 @@
-//! Imports under kills, a failing source, mass deletes and local changes.
+//! Imports under kills, a failing source, suspensions and local changes.
 use super::fixture::{Fixture, LOCAL, SCANS, VERSION_DELETES, downloads, is_download, write};
 use crate::harness::servers::{Endpoint, Fault, Minio, Proxy, Seen, delete, purge, put, read, tag, until};
 use isthmus_journal::Journal;
@@ -78,34 +78,31 @@ async fn an_unreadable_source_is_a_condition_and_deletes_nothing() {
 
 #[tokio::test]
 #[ignore = "release: waits for scans, and needs MinIO"]
-async fn deletes_wait_for_the_brake_and_writes_for_a_suspended_rule() {
+async fn deletes_and_writes_wait_for_a_suspended_rule() {
     let minio = Minio::start().await.expect("MinIO is installed");
     let fixture = Fixture::start(&minio.endpoint, true).await;
     let (source, bucket) = (&fixture.source, fixture.bucket.as_str());
     let mut versions = Vec::new();
     for key in ["a", "b", "c", "d", "e", "f"] {
         versions.push((key, put(source, bucket, key, "text").await));
-        // Delete markers that are older than the rule do not count.
         delete(source, bucket, key).await;
     }
     fixture.peer(&minio.endpoint, "{}");
-    fixture.rule(&format!("{VERSION_DELETES}, brake: {{minVersions: 3, percent: 10}}"));
-    fixture.assert_same().await;
-    for (key, id) in &versions {
-        purge(source, bucket, key, id).await;
-    }
-    fixture.site.shows("import", "the brake", |link| link.braked_versions >= 4).await;
-    assert_eq!(fixture.run("rule verify import --repair").await.0, 1);
-    assert!(read(&fixture.local, LOCAL).await.values().flat_map(|key| &key.objects).count() >= 4);
-    assert_eq!(fixture.run("rule release import").await.0, 0);
+    fixture.rule(VERSION_DELETES);
     fixture.assert_same().await;
 
     assert_eq!(fixture.run("rule suspend import").await.0, 0);
     fixture.site.shows("import", "the suspension", |link| link.state == "suspended").await;
+    for (key, id) in &versions {
+        purge(source, bucket, key, id).await;
+    }
     put(source, bucket, "late", "text").await;
-    fixture.site.shows("import", "the backlog", |link| link.backlog_versions == Some(1)).await;
+    fixture.site.shows("import", "the backlog", |link| link.backlog_versions == Some(7)).await;
     fixture.holds("late", None).await;
+    assert_eq!(read(&fixture.local, LOCAL).await.values().flat_map(|key| &key.objects).count(), 6);
+
     assert_eq!(fixture.run("rule resume import").await.0, 0);
+    fixture.assert_same().await;
     fixture.holds("late", Some("text")).await;
 }
 

@@ -4,13 +4,14 @@ use serde_json::{Value as Json, json};
 use std::fs;
 
 /// Valid resources that cause no warning. Each case replaces one of them.
-const RESOURCES: [(&str, &str, &str); 7] = [
+const RESOURCES: [(&str, &str, &str); 8] = [
     ("Site", "fra", "{siteID: fra, trustDomain: test, listener: {advertisedEndpoint: 'https://fra.test', tlsSecretRef: {name: tls}},
         store: {apiEndpoint: 'https://127.0.0.1:9001', apiTlsSecretRef: {name: tls}}}"),
     ("Peer", "ams", "{type: Replicator, replicator: {siteID: ams, endpoint: 'https://ams.test', inbound: [{bucket: orders}],
         tls: {caRef: {kind: Secret, name: tls}, identities: ['spiffe://test/site/ams/replicator']}}}"),
     ("Peer", "cold", "{type: S3, s3: {endpoint: 'https://s3.test'}}"),
     ("ReplicationRule", "orders", "{siteRef: {name: fra}, bucket: orders, destinations: [{peer: ams}, {peer: cold}]}"),
+    ("SiteReplication", "media", "{siteRef: {name: fra}, peers: [{name: ams}], buckets: {include: [media]}}"),
     ("Migration", "old", "{siteRef: {name: fra}, from: {endpoint: 'https://old.test'}, buckets: [{name: photos}]}"),
     ("ReplicationJob", "verify", "{ruleRef: {name: orders}, type: Verify}"),
     ("FailoverDrill", "friday", "{peerRef: {name: ams}, ruleRefs: [{name: orders}], type: SiteLoss, siteLoss: {duration: 10s},
@@ -68,8 +69,22 @@ const CASES: &[(&str, &str, &str, &str)] = &[
     (
         "spec.brake",
         "ReplicationRule/orders",
-        "{brake: {percent: 5}, replicate: {deleteMarkers: Disabled}}",
-        "brake: {percent: 50}",
+        "brake: {percent: 5}",
+        "brake: {percent: 50, window: 10m, minVersions: 10000}",
+    ),
+    ("spec.brakeRelease", "ReplicationRule/orders", "brakeRelease: 1", "brakeRelease: 0"),
+    (
+        "spec.holdRecoverableDeletes",
+        "ReplicationRule/orders",
+        "holdRecoverableDeletes: true",
+        "holdRecoverableDeletes: null",
+    ),
+    ("spec.template.brake", "SiteReplication/media", "template: {brake: {minVersions: 5}}", "template: {brake: null}"),
+    (
+        "spec.template.holdRecoverableDeletes",
+        "SiteReplication/media",
+        "template: {holdRecoverableDeletes: false}",
+        "template: null",
     ),
     ("spec.compare", "ReplicationJob/verify", "compare: Metadata", "compare: Checksum"),
     ("spec.bandwidthLimit", "ReplicationJob/verify", "bandwidthLimit: 1Mi", "type: Repair"),
@@ -164,8 +179,10 @@ pub fn merged(base: &str, changes: &[&str]) -> Json {
 
 /// The resources as one YAML text, with `changes` applied to the spec of `object`, which is `kind/name`.
 pub fn resources(object: &str, changes: &[&str]) -> String {
-    // A job or a drill could become invalid by a change to its rule, so it is left out unless it is the object.
-    let needed = RESOURCES.into_iter().filter(|(kind, ..)| !REQUEST_KINDS.contains(kind) || object.starts_with(kind));
+    // A job or a drill could become invalid by a change to its rule, so it is left out unless it is the object. So is the
+    // SiteReplication, which would affect the other resources.
+    let is_optional = |kind: &str| REQUEST_KINDS.contains(&kind) || kind == "SiteReplication";
+    let needed = RESOURCES.into_iter().filter(|(kind, ..)| !is_optional(kind) || object.starts_with(kind));
     let yaml = needed.map(|(kind, name, spec)| {
         let spec = merged(spec, if object == format!("{kind}/{name}") { changes } else { &[] });
         let resource = json!({"apiVersion": "replication.isthmus.dev/v1alpha1", "kind": kind,

@@ -20,19 +20,12 @@ use storage_services::config::Settings as StoreSettings;
 /// A field as `fields.txt` names it, a change in YAML, and the same change to the runtime settings.
 type Case<T> = (&'static str, &'static str, fn(&mut T));
 
-fn brake(settings: &mut isthmus_link::Settings) -> &mut isthmus_link::BrakeThresholds {
-    settings.brake.as_mut().expect("every rule has a brake")
-}
-
 const LINK: &[Case<isthmus_link::Settings>] = &[
     ("ReplicationRule spec.ordering", "ordering: CommitOrder", |s| s.commit_order = true),
     ("ReplicationRule spec.transferClass", "transferClass: Bulk", |s| {
         s.window_versions /= 4;
         s.window_bytes /= 2;
     }),
-    ("ReplicationRule spec.brake.percent", "brake: {percent: 7}", |s| brake(s).percent = 7),
-    ("ReplicationRule spec.brake.window", "brake: {window: 7s}", |s| brake(s).window_millis = 7_000),
-    ("ReplicationRule spec.brakeRelease", "brakeRelease: 7", |s| s.brake_release = 7),
     ("Site spec.maxConcurrentTransfers", "maxConcurrentTransfers: 7", |s| s.window_versions = 7),
 ];
 

@@ -10,9 +10,6 @@ pub const CASES: &[(&str, &str, fn(&mut Rule))] = &[
     ("replicate.deleteMarkers", "replicate: {deleteMarkers: Disabled}", |rule| rule.replicate.delete_markers = false),
     ("readFromPeers", "readFromPeers: Enabled", |rule| rule.read_from_peers = true),
     ("transferClass", "transferClass: Bulk", |rule| rule.is_bulk = true),
-    ("brake.percent", "brake: {percent: 7}", |rule| rule.brake.percent = 7),
-    ("brake.window", "brake: {window: 7s}", |rule| rule.brake.window_millis = 7_000),
-    ("brake.minVersions", "brake: {minVersions: 7}", |rule| rule.brake.versions_min = 7),
     ("bandwidthLimit", "bandwidthLimit: 7k", |rule| rule.bandwidth = Some(7_000)),
     ("recoveryPointObjective", "recoveryPointObjective: 7s", |rule| rule.rpo_millis = Some(7_000)),
 ];

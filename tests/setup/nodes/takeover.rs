@@ -29,7 +29,7 @@ async fn the_replicator_keeps_its_peers_and_what_it_holds_back_when_the_first_no
     prints(dir, "status --site 4", &["losing zone a or b stops writes"]).await;
 
     until("node2 has the rule", async || node2.join(RULE).exists()).await;
-    let rule = fs::read_to_string(node2.join(RULE)).unwrap() + "  brake: {percent: 1, minVersions: 1}\n";
+    let rule = fs::read_to_string(node2.join(RULE)).unwrap() + "  priority: 7\n";
     fs::write(node2.join(RULE), &rule).unwrap();
     until("node3 has the edit", async || fs::read_to_string(node3.join(RULE)).is_ok_and(|it| it == rule)).await;
     // The peer refuses keys outside this prefix.
@@ -37,12 +37,6 @@ async fn the_replicator_keeps_its_peers_and_what_it_holds_back_when_the_first_no
     prints(dir, "status --site peer", &["photos/k"]).await;
     put(&second, "refused").await;
     until_link(&node3, |link| link.parked_versions > 0).await;
-    for key in ["k1", "k2"] {
-        put(&second, key).await;
-        arrives(&ams.s3, key).await;
-        second.s3.delete_object().bucket("photos").key(key).send().await.unwrap();
-        until_link(&node3, |link| link.braked_versions > 0 || key == "k1").await;
-    }
     succeeds(dir, "peer suspend ams --site 4").await;
     put(&third, "k3").await;
 
@@ -59,8 +53,7 @@ async fn the_replicator_keeps_its_peers_and_what_it_holds_back_when_the_first_no
     }
     succeeds(dir, "peer resume ams --site 2").await;
     assert_eq!(arrives(&ams.s3, "k3").await, b"k3");
-    until_link(&node3, |link| link.parked_versions > 0 && link.braked_versions > 0).await;
-    assert_eq!(arrives(&ams.s3, "k2").await, b"k2");
+    until_link(&node3, |link| link.parked_versions > 0).await;
 
     fs::write(dir.join("token"), said(dir, "serve 2/fra-node2 --print-token", 0)).unwrap();
     let first = start(dir, "1", "fra --token-file ../token --node node1 --listen 127.0.0.1:0").await;

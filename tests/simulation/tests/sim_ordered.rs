@@ -14,7 +14,7 @@ fn sim_replicas_in_commit_order_show_only_states_of_their_source() {
 
 #[test]
 fn sim_finds_each_way_of_breaking_commit_order() {
-    let real = [Planted::CursorPastFailed, Planted::CursorPastBraked, Planted::NoRewind, Planted::FloorFromCursor];
+    let real = [Planted::CursorPastFailed, Planted::NoRewind, Planted::FloorFromCursor];
     let modelled = [
         Bug::SlotIgnored,
         Bug::StagedCountsAsPublished,

@@ -40,7 +40,6 @@ found! {
     sim_finds_expired_goes_on: Bug::Real(Planted::ExpiredGoesOn);
     sim_finds_unlike_taken_for_equal: Bug::Real(Planted::UnlikeTakenForEqual);
     sim_finds_widened_sends_nothing: Bug::Real(Planted::WidenedSendsNothing);
-    sim_finds_cursor_past_braked: Bug::Real(Planted::CursorPastBraked);
     sim_finds_suspended_goes_on: Bug::Real(Planted::SuspendedGoesOn);
     sim_finds_guards_stay_here: Bug::Real(Planted::GuardsStayHere);
     sim_finds_waits_for_old_clock: Bug::Real(Planted::WaitsForOldClock);

@@ -278,9 +278,6 @@ fn inspection() -> Vec<Route> {
         Route::new(api::LIST_FAILED_VERSIONS, "ListFailedVersions", INSPECT)
             .about("List the versions that failed to replicate.")
             .optional::<usize>("limit", "The most entries to return."),
-        Route::new(api::LIST_HELD_DELETES, "ListHeldDeletes", INSPECT)
-            .about("List the deletes that the mass-delete brake holds.")
-            .optional::<usize>("limit", "The most entries to return."),
         Route::new(api::LIST_CONFLICTS, "ListConflicts", INSPECT)
             .about("List concurrent writes to the same key at different sites.")
             .optional::<usize>("limit", "The most entries to return."),
@@ -355,8 +352,8 @@ fn control() -> Vec<Route> {
             .about("Get the progress or result of the recovery with these parameters.")
             .hiding_keys::<ContentsReport>(),
         Route::new(api::RELEASE_DELETES, "ReleaseDeletes", &["admin:ReleaseDeletes"])
-            .about("Replicate the deletes that the mass-delete brake holds.")
-            .required::<String>("rule", "The rule."),
+            .about("Delete the versions that have vanished from a migration's old store from its copy too.")
+            .required::<String>("rule", "The migration's rule, such as `migration:photos`."),
         Route::new(api::DROP_CONSUMER, "DropConsumer", &["admin:DropConsumer"])
             .about("Remove an unused consumer of a change feed.")
             .required::<String>("bucket", "The bucket.")

@@ -88,7 +88,6 @@ pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Resu
         "/links/resume" => replication::resume(visit).boxed(),
         "/links/retry" => replication::retry(visit).boxed(),
         "/links/skip" => replication::skip(visit).boxed(),
-        "/links/release" => replication::release(visit).boxed(),
         "/rules/create" => rules::create(visit).boxed(),
         "/rules/edit" => rules::edit(visit).boxed(),
         "/rules/delete" => rules::delete(visit).boxed(),

@@ -16,7 +16,6 @@ const REWRITES: &[(&str, &str)] = &[
     (r": isthmus (rule|peer) resume [^;]+", ": resume them on the Replication page"),
     (r"see `?isthmus rule backlog( --\w+)?`?", "see Needs attention"),
     ("run isthmus rule retry --all", "retry them"),
-    (r"run isthmus rule release [\w.-]+", "release the deletes under Needs attention"),
     (r"run isthmus rule suspend [\w.-]+", "suspend the rule"),
     (r"^isthmus (rule|peer) suspend .*", "An administrator has suspended the $1."),
     ("(see|run) `isthmus failover late-writes ?[^`]*`", "see Failover > Late writes"),

@@ -45,7 +45,6 @@ pub(crate) fn routes() -> Router<Arc<Replicator>> {
         .serve(api::MOVE_DECIDING_SITE, move_roles)
         .serve(api::EXPLAIN_OBJECT, explain)
         .serve(api::LIST_FAILED_VERSIONS, rows)
-        .serve(api::LIST_HELD_DELETES, deletes)
         .serve(api::LIST_CONFLICTS, conflicts)
         .serve(api::LIST_CONSUMERS, consumers)
         .serve(api::DROP_CONSUMER, drop_consumer)
@@ -81,7 +80,7 @@ async fn skip(State(replicator): State<Arc<Replicator>>, Query(query): Query<Com
 
 async fn release(State(replicator): State<Arc<Replicator>>, Query(query): Query<CommandQuery>) -> Response {
     let rule = query.rule.unwrap_or_default();
-    answer(replicator.commands.release(&rule).await.map(|deletes| ReleaseReport { deletes }))
+    answer(replicator.commands.release(&rule).map(|deletes| ReleaseReport { deletes }))
 }
 
 async fn move_roles(State(replicator): State<Arc<Replicator>>, Query(query): Query<MoveQuery>) -> Response {
@@ -108,10 +107,6 @@ fn selection(query: &CommandQuery) -> Result<RetryRequest, AdminError> {
 
 async fn rows(State(replicator): State<Arc<Replicator>>, Query(query): Query<CommandQuery>) -> Response {
     Json(replicator.commands.rows(query.limit.unwrap_or(ROWS_MAX).min(ROWS_MAX)).await).into_response()
-}
-
-async fn deletes(State(replicator): State<Arc<Replicator>>, Query(query): Query<CommandQuery>) -> Response {
-    Json(replicator.commands.deletes(query.limit.unwrap_or(PAGE).min(PAGE)).await).into_response()
 }
 
 async fn conflicts(State(replicator): State<Arc<Replicator>>, Query(query): Query<CommandQuery>) -> Response {

@@ -165,7 +165,7 @@ async fn lasting_obstacle(args: &RequestArgs, view: &SitesReport, peer: &str) ->
     }
 
     let reasons = &view.peer(peer).filter(|_| view.incoming(peer).is_some_and(is_stalled))?.reasons;
-    let mut codes = [Code::Suspended, Code::MassDelete, Code::VersionsParked].into_iter();
+    let mut codes = [Code::Suspended, Code::VersionsParked].into_iter();
     let code = codes.find(|code| reasons.iter().any(|reason| reason == code.word()))?;
     Some(format!("{peer} has {}; for the remedy, run at {peer}: isthmus status", code.what()))
 }

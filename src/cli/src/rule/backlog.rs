@@ -1,11 +1,10 @@
-//! `isthmus rule backlog`: shows what each link has not replicated yet. With options, lists the failed versions or the
-//! deletes held by a mass-delete brake.
+//! `isthmus rule backlog`: shows what each link has not replicated yet. With options, lists the failed versions.
 use crate::RequestArgs;
 use crate::shared::client::{api, call, measured_status};
 use crate::shared::watch::Watch;
 use crate::shared::{long_list, output, socket};
 use isthmus_report::LinkReport;
-use isthmus_report::answer::{DeleteReport, RowReport};
+use isthmus_report::answer::RowReport;
 use isthmus_report::state::State;
 use isthmus_support::exit;
 
@@ -20,9 +19,6 @@ pub struct Args {
     /// List all failed versions, including those that are retried automatically.
     #[arg(long)]
     failed: bool,
-    /// List the deletes held by a mass-delete brake; `isthmus rule release` replicates them.
-    #[arg(long, conflicts_with_all = ["parked", "failed"])]
-    deletes: bool,
     /// List at most this many versions per link.
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: usize,
@@ -32,11 +28,7 @@ pub struct Args {
 
 /// Prints the backlog. Exit code: 0 if it is empty, 1 if it is not, 2 if it is unknown.
 pub async fn run(args: &Args) -> u8 {
-    let code = match args {
-        Args { deletes: true, .. } => deletes(args).await,
-        Args { parked: true, .. } | Args { failed: true, .. } => rows(args).await,
-        _ => links(args).await,
-    };
+    let code = if args.parked || args.failed { rows(args).await } else { links(args).await };
     code.unwrap_or_else(|e| e.report())
 }
 
@@ -47,11 +39,11 @@ async fn links(args: &Args) -> Result<u8, socket::Error> {
     output::data_or(args.request.output, &links, || {
         let row = |l: &LinkReport| {
             let existing = l.existing_versions.map_or("unknown".into(), |n| n.to_string());
-            let numbers = [l.retry_versions, l.parked_versions, l.braked_versions].map(|n| n.to_string());
+            let numbers = [l.retry_versions, l.parked_versions].map(|n| n.to_string());
             let names = [l.rule.clone(), l.bucket.clone(), l.peer.clone(), State::of_link(l).to_string()];
             [names.to_vec(), vec![output::backlog(l), existing], numbers.to_vec()].concat()
         };
-        let head = ["RULE", "BUCKET", "PEER", "STATE", "BACKLOG", "EXISTING", "RETRY", "PARKED", "BRAKED"];
+        let head = ["RULE", "BUCKET", "PEER", "STATE", "BACKLOG", "EXISTING", "RETRY", "PARKED"];
         say!("{}\n", crate::shared::target::hinted(&headline));
         say_all!(long_list::links(args.request.output, &head, &links, row) + "\n");
     });
@@ -80,30 +72,6 @@ fn verdict(links: &[LinkReport]) -> (String, u8) {
             (headline, exit::DEGRADED)
         }
     }
-}
-
-async fn deletes(args: &Args) -> Result<u8, socket::Error> {
-    let deletes =
-        call(&args.request.socket, api::LIST_HELD_DELETES).query(&[("limit", &args.limit.to_string())]).send().await?;
-    output::data_or(args.request.output, &deletes, || {
-        match deletes.len() {
-            0 => say!("EMPTY  no deletes are held by a mass-delete brake"),
-            n => {
-                say!(
-                    "HELD  {n} deletes shown. Next: restore the objects if they were deleted by mistake, or run \
-                     isthmus rule release RULE"
-                )
-            }
-        }
-        let row = |d: &DeleteReport| {
-            let what = if d.is_permanent { "permanent delete" } else { "delete marker" };
-            let names = [d.rule.clone(), d.peer.clone(), output::object(&d.bucket, &d.key), d.version_id.clone()];
-            [names.to_vec(), vec![what.into(), output::utc(d.pending_since)]].concat()
-        };
-        let head = ["RULE", "PEER", "OBJECT", "VERSION", "TYPE", "SINCE"];
-        say!("\n{}", output::table(&head, deletes.iter().map(row).collect()));
-    });
-    Ok(if deletes.is_empty() { exit::OK } else { exit::DEGRADED })
 }
 
 async fn rows(args: &Args) -> Result<u8, socket::Error> {

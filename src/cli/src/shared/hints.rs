@@ -125,7 +125,7 @@ mod tests {
     fn every_command_of_a_message_gets_the_site() {
         check("Next: isthmus rule backlog --parked@, fix the cause, then isthmus rule retry --all@");
         check("if it is lost, run `isthmus failover force --lost fra@`. See isthmus status@.");
-        check("run isthmus rule retry logs@ or isthmus rule release logs@ (isthmus peer explain ams@)\nmore");
+        check("run isthmus rule retry logs@ or isthmus rule resume logs@ (isthmus peer explain ams@)\nmore");
         check(r"run: isthmus bucket restore logs --to 1h --prefix='a; it'\''s, isthmus status. ' --yes@");
         check("no free space at ams: isthmus rule backlog --failed@");
     }

@@ -11,8 +11,7 @@ use isthmus_report::{LinkReport, PeerReport, ScanReport};
 const WIDE_PEER_COLUMNS: [&str; 3] = ["CLOCK", "CERT", "SEEN"];
 
 /// Additional columns for links with `--output wide`.
-pub(super) const WIDE_LINK_COLUMNS: [&str; 7] =
-    ["OBJECTIVE", "OLDEST", "EXISTING", "AHEAD", "BRAKED", "VERIFIED", "OWNER"];
+pub(super) const WIDE_LINK_COLUMNS: [&str; 6] = ["OBJECTIVE", "OLDEST", "EXISTING", "AHEAD", "VERIFIED", "OWNER"];
 
 /// Joins the parts of a table's head or row. Only `--output wide` gets the `wide` part.
 fn columns<T>(
@@ -49,12 +48,11 @@ pub(super) fn links(links: &[LinkReport], format: Format) -> String {
     let head = columns(format, first, WIDE_LINK_COLUMNS, ["WHY"]);
     let cells = |link: &LinkReport| {
         let row = LinkRow::of(link);
-        let [retrying, parked, ahead, braked] =
-            [link.retry_versions, link.parked_versions, link.clock_ahead_versions, link.braked_versions]
-                .map(|versions| versions.to_string());
+        let [retrying, parked, ahead] =
+            [link.retry_versions, link.parked_versions, link.clock_ahead_versions].map(|versions| versions.to_string());
         let state = row.state.word.into();
         let first = [link.rule.clone(), link.bucket.clone(), row.peer, state, row.lag, row.backlog, retrying, parked];
-        let wide = [row.objective, row.oldest_pending, row.existing, ahead, braked, row.verified_at, row.owner];
+        let wide = [row.objective, row.oldest_pending, row.existing, ahead, row.verified_at, row.owner];
         columns(format, first, wide, [row.why])
     };
     long_list::links(format, &head, links, cells)

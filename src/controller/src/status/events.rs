@@ -41,11 +41,6 @@ fn rule_events(before: &Json, after: &Json) -> Vec<NewEvent> {
         Some(("False", "True", note)) => all.push(event(false, "LagRecovered", note)),
         _ => {}
     }
-    let is_braked = |status: &Json| condition(status, "Stalled").is_some_and(|c| c["reason"] == "BrakeEngaged");
-    if is_braked(after) && !is_braked(before) {
-        let note = condition(after, "Stalled").and_then(|c| c["message"].as_str()).unwrap_or_default();
-        all.push(event(true, "BrakeEngaged", note));
-    }
     all.extend(on_failure(before, after, "Ready", "RuleNotReady", "RuleReady"));
     all
 }

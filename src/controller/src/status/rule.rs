@@ -60,7 +60,7 @@ pub(crate) fn status_with_links(
         backlog_versions: sum(|link| link.backlog_versions),
         backlog_bytes: sum(|link| link.backlog_bytes).map(quantity),
         parked_versions: sum(parked),
-        brake_released: rule.and_then(|rule| i64::try_from(rule.brake_release).ok()),
+        brake_released: None,
         measured_time: Some(time(measured_at)),
         destinations: links.iter().map(|link| destination(view, link, object)).collect(),
     }
@@ -206,7 +206,11 @@ pub(super) fn replicating(all: &[ConditionDraft], is_suspended: bool, links: &[&
         return verdict("Ready", "False", Code::VersionsParked.word(), message);
     }
     if let Some(link) = links.iter().find(|link| Code::Suspended.affects(link)) {
-        return verdict("Ready", "False", "Suspended", format!("replication to {} is suspended", link.peer));
+        let why = match &link.suspended {
+            Some(suspended) if suspended.is_mass_delete => suspended.cause(),
+            _ => "suspended".into(),
+        };
+        return verdict("Ready", "False", "Suspended", format!("replication to {} is {why}", link.peer));
     }
 
     match links.iter().find(|link| link.backlog_versions.is_none()) {

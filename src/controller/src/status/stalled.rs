@@ -1,7 +1,6 @@
 //! Computes why the links of a rule make no progress, without I/O.
 use super::condition::{ConditionDraft, verdict};
 use isthmus_report::{Code, LinkReport, LinkState, ReasonCode, SiteReport};
-use isthmus_rule::site_replication::is_generated;
 
 /// The lag above which a link with failed versions counts as stalled. Single failures pass well before that.
 const FAILING_AFTER_SECONDS: f64 = 60.0;
@@ -14,7 +13,7 @@ pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport) -> ConditionDraf
     }
 }
 
-/// Returns the reason and the message. BrakeEngaged and PeerUnreachable are this condition's documented names for two codes.
+/// Returns the reason and the message. PeerUnreachable is this condition's documented name for PeerDown.
 fn obstacle<'a>(links: &[&'a LinkReport], site: &SiteReport) -> Option<(&'a str, String)> {
     let named = |of: &dyn Fn(&LinkReport) -> bool| -> Option<String> {
         let mut names: Vec<&str> = links.iter().filter(|l| of(l)).map(|l| l.peer.as_str()).collect();
@@ -28,13 +27,6 @@ fn obstacle<'a>(links: &[&'a LinkReport], site: &SiteReport) -> Option<(&'a str,
         (Code::StoreUnreachable.word(), why.clone())
     } else if let Some(failure) = &site.journal_failure {
         (Code::JournalUnavailable.word(), failure.message.clone())
-    } else if let Some(peers) = named(&|l| Code::MassDelete.affects(l)) {
-        let remedy = match links.iter().find(|l| Code::MassDelete.affects(l) && is_generated(&l.rule)) {
-            Some(link) => format!("run `isthmus rule release {}`", link.rule),
-            None => "increase spec.brakeRelease".into(),
-        };
-        let message = format!("the mass-delete brake is holding back deletes to {peers}; {remedy} to replicate them");
-        ("BrakeEngaged", message)
     } else if let Some(peers) = named(&|l| Code::TargetFull.affects(l)) {
         let why = links.iter().find(|l| Code::TargetFull.affects(l))?.last_error.as_deref().unwrap_or_default();
         (Code::TargetFull.word(), format!("no free space at {peers}; replication is paused: {why}"))

@@ -84,7 +84,6 @@ fn ready_takes_the_reason_of_what_fails_first() {
     };
     let blocked = LinkReport { state: "blocked".into(), blocked_reason: Some("BucketNotFound".into()), ..link("a") };
     let down = LinkReport { state: "peer_down".into(), ..link("a") };
-    let braked = LinkReport { state: "braked".into(), braked_since: Some(NOW), ..link("a") };
     let held = isthmus_report::answer::Suspended::default();
     let suspended = LinkReport { state: "suspended".into(), suspended: Some(held), ..link("a") };
     let there = "bucket logs does not exist at ams; create it there with versioning enabled".to_string();
@@ -100,7 +99,6 @@ fn ready_takes_the_reason_of_what_fails_first() {
         (rule(), None, "Unknown Starting"),
         (rule(), Some(blocked), "False BucketNotFound"),
         (rule(), Some(down), "False PeerUnreachable"),
-        (rule(), Some(braked), "False BrakeEngaged"),
         (rule(), Some(suspended), "False Suspended"),
         (rule(), Some(lacks), "False BucketNotFound"),
         (rule(), Some(refused), "False RefusedByPeer"),

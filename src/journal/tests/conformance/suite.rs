@@ -7,7 +7,7 @@ use bytes::Bytes;
 use isthmus_journal::{
     CONFLICTS_MAX, Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Upload,
 };
-use isthmus_link::{BrakeState, Checkpoint, ExistingPass, Filter, Reach, Reason, Record, Row, RowState, Scope, Since};
+use isthmus_link::{Checkpoint, DeleteHold, ExistingPass, Filter, Reach, Reason, Record, Row, RowState, Scope, Since};
 use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -86,8 +86,8 @@ fn checkpoint(at: u64) -> Checkpoint {
         ExistingPass { cursor: cursor(b"\x00"), until, except: Some(scope("old/")), compares: at.is_multiple_of(2) };
     let since = Some(Since { at, scope: scope("new/"), remade: at.is_multiple_of(3).then_some(at) });
     let reach = (at != 1).then(|| Reach { covered: Some(scope("")), since, existing: Some(existing) });
-    let brake = Some(BrakeState { engaged_at: Some(at), released_through: at / 2, release: 3 });
-    Checkpoint { cursor: cursor(b"\xff\x00cursor"), floor: None, committed_through: at, reach, brake }
+    let delete_hold = Some(DeleteHold { released_through: at / 2, has_suspended: true, ..DeleteHold::engaged(at) });
+    Checkpoint { cursor: cursor(b"\xff\x00cursor"), floor: None, committed_through: at, reach, delete_hold }
 }
 
 fn mapped(key: &str, n: u64, remote: &str) -> Mapped {

@@ -5,7 +5,7 @@ use crate::{ExistingPass, Filter, Machine, Millis, RowState, Scope};
 use std::collections::BTreeSet;
 use storage_core::feed::delivery::{Backfill, EXCEPTIONS_MAX, ObjectFilter, Progress, Selection, fingerprint};
 
-/// A change that has waited this long holds the cursor back noticeably: a large object, or a delete at the brake.
+/// A change that has waited this long holds the cursor back noticeably, as a large object does.
 const SLOW_MS: Millis = 1_000;
 
 impl Scope {
@@ -47,7 +47,7 @@ impl Machine {
         let mut pending = rows(RowState::Pending);
         let is_slow = self.oldest_unfinished().is_some_and(|since| now.saturating_sub(since) >= SLOW_MS);
         let through = if is_slow && !self.settings.commit_order && self.pending.versions <= room as u64 {
-            // Later versions have overtaken the slow one. Deletes at the brake need no entry: nobody can read them.
+            // Later versions have overtaken the slow one.
             pending.extend(self.unfinished());
             self.progress.taken().cloned()
         } else {

@@ -1,6 +1,5 @@
 //! The sending half of the link's state machine. It starts the transfers that the window allows, and handles each
 //! result by completing the change, creating a retry row or requeueing it. `machine/intake.rs` handles reading.
-use crate::brake::is_delete;
 use crate::planted::{self, Planted};
 use crate::retry::{CLOCK_AHEAD, ROWS_MAX, RowId};
 use crate::scope::{self, Item};
@@ -73,14 +72,12 @@ impl Machine {
             if next.is_existing() && !self.has_backfill_capacity(weight) {
                 return;
             }
-            let waits_for_count = self.is_counting && is_delete(&next.change.version);
             let could_not_be_retried = self.rows.len() >= ROWS_MAX;
-            if waits_for_count || could_not_be_retried || !self.may_start(now, weight) {
+            if could_not_be_retried || !self.may_start(now, weight) {
                 return;
             }
 
             let item = self.queue.pop().expect("the queue was just checked to be non-empty");
-            self.brake.let_pass(&item.change.version);
             if self.settings.by_arrival && self.rows.has_other_of_key(item.key(), item.change.version.id) {
                 self.wait_for_older(now, item);
                 continue;
@@ -95,7 +92,6 @@ impl Machine {
     /// Turns a change into a retry row because an older version of its key has failed, so that it delays only its own key.
     fn wait_for_older(&mut self, now: Millis, item: Item) {
         let row = item.row_id();
-        self.finish_at_brake(&item, false);
         self.make_row(&row, &item);
         self.progress_of(item.batch).finish(item.batch);
         self.rows.wait(&row, now);
@@ -143,7 +139,7 @@ impl Machine {
                 let since = item.change.pending_since;
                 let bytes = item.bytes();
                 self.pending_of(&item).remove(since, bytes);
-                self.finish_at_brake(&item, outcome == Outcome::Applied);
+                self.count_delivered(&item, outcome);
                 self.progress_of(item.batch).finish(item.batch);
                 ((flight.key, item.change.version.id), Some((since, bytes)))
             }
@@ -199,9 +195,6 @@ impl Machine {
         let row = match flight.load {
             Load::Change(item) => {
                 let row = (flight.key, item.change.version.id);
-                // A change that is read and fails again after a broken connection still counts as one delete.
-                let is_first = self.rows.get(&row).is_none();
-                self.finish_at_brake(&item, is_first);
                 self.make_row(&row, &item);
                 self.progress_of(item.batch).finish(item.batch);
                 row
@@ -231,17 +224,6 @@ impl Machine {
         } else {
             let floor = self.progress_of(item.batch).hold(item.batch);
             self.rows.make(row.clone(), (since, bytes, traceparent), item.batch, floor);
-        }
-    }
-
-    /// Tells the brake that a delete is no longer queued. If `counts` is set, the brake counts the delete as sent.
-    pub(super) fn finish_at_brake(&mut self, item: &Item, counts: bool) {
-        let Some(terms) = &self.settings.brake else { return };
-
-        // The brake has not seen the deletes that a comparison finds.
-        let is_from_comparison = item.is_existing() && self.existing.is_comparing();
-        if is_delete(&item.change.version) && !is_from_comparison {
-            self.brake.land(terms, &item.change, counts);
         }
     }
 

@@ -1,6 +1,5 @@
 //! The reading half of the link's state machine. It queues changes from the change feed and from a backfill, and
 //! applies backpressure by deciding whether to read more. `machine/flight.rs` handles sending.
-use crate::brake::Reader;
 use crate::existing::FIRST_PLACE;
 use crate::planted::{self, Planted};
 use crate::retry::ROWS_MAX;
@@ -28,11 +27,10 @@ impl Machine {
         }
 
         let takes_all = planted::has(Planted::ReplicaResentAsOwn);
-        let mut wanted: Vec<Change> =
+        let wanted: Vec<Change> =
             changes.into_iter().filter(|c| takes_all || scope::includes(&self.settings, &c.version)).collect();
-        let held_batch = usize::from(self.hold_deletes(Reader::Live, &mut wanted));
 
-        let batch = self.progress.take_in(cursor, wanted.len() + held_batch, newest);
+        let batch = self.progress.take_in(cursor, wanted.len(), newest);
         for change in wanted {
             let item = Item { change, batch, ticket: self.next_ticket };
             self.next_ticket += 1;
@@ -55,12 +53,9 @@ impl Machine {
         let is_wanted = |c: &Change| {
             scope::includes(&self.settings, &c.version) && !was_sent(&c.version) && !is_too_old(&c.version)
         };
-        let mut wanted: Vec<Change> = changes.into_iter().filter(is_wanted).collect();
+        let wanted: Vec<Change> = changes.into_iter().filter(is_wanted).collect();
 
-        // A comparison finds deletes in no order of time, so it pauses for the brake instead.
-        let held_batch = usize::from(!self.existing.is_comparing() && self.hold_deletes(Reader::Backfill, &mut wanted));
-
-        let batch = self.existing.progress.take_in(cursor, wanted.len() + held_batch, newest);
+        let batch = self.existing.progress.take_in(cursor, wanted.len(), newest);
         for change in wanted {
             // Higher than every ticket of a live change, so it queues behind them.
             let item = Item { change, batch, ticket: FIRST_PLACE + self.next_ticket };
@@ -72,12 +67,6 @@ impl Machine {
         if is_last {
             self.existing.finish_reading();
         }
-    }
-
-    /// Removes the deletes that the brake holds, and returns whether their batch must stay unfinished.
-    fn hold_deletes(&mut self, reader: Reader, changes: &mut Vec<Change>) -> bool {
-        let Some(terms) = &self.settings.brake else { return false };
-        self.brake.remove_held(terms, reader, changes) && !planted::has(Planted::CursorPastBraked)
     }
 
     /// Whether further changes could be sent and, if they fail, be recorded.
@@ -110,9 +99,7 @@ impl Machine {
         let waiting = self.existing.pending.versions;
         let has_room = if self.existing.is_reading() { waiting <= bound } else { waiting <= bound / 2 };
 
-        // A comparison also finds the deletes that the brake holds.
-        let is_braked = self.existing.is_comparing() && self.brake.engaged_at().is_some();
-        let may_read = has_room && !is_braked && self.can_take_more();
+        let may_read = has_room && self.can_take_more();
         out.extend(self.existing.update_reading(may_read).map(Action::Existing));
     }
 }

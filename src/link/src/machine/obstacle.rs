@@ -1,13 +1,12 @@
 //! Releases a link from versions that its peer cannot take, where no operator has to decide.
 //!
 //! In commit order, those that were deleted are skipped, as by `isthmus rule skip`, so the link reports the gap in the same way.
-//! The caller can also send deletes to a full peer ahead of the link, as far as the mass-delete brake allows.
+//! The caller can also send deletes to a full peer ahead of the link.
 use crate::lag::earliest;
 use crate::order::Obstacle;
 use crate::retry::ROWS_MAX;
 use crate::sequence::{Entry, Stage};
-use crate::{Action, Change, Machine, Millis, RowState, SkipCause};
-use storage_core::feed::Cursor;
+use crate::{Machine, Millis, RowState, SkipCause};
 use storage_model::version::{Version, VersionId};
 
 /// How long a change waits for space before deletes overtake it. A peer may only be waiting for its garbage collection.
@@ -63,46 +62,10 @@ impl Machine {
         self.last_error.as_deref()
     }
 
-    /// Checks deletes that are to overtake the link against the mass-delete brake, and then sends or postpones them.
-    pub(super) fn on_deletes_proposed(
-        &mut self,
-        now: Millis,
-        deletes: Vec<Change>,
-        next: Cursor,
-        out: &mut Vec<Action>,
-    ) {
-        if let Some(terms) = self.settings.brake
-            && !self.held().deletes
-        {
-            for delete in &deletes {
-                self.brake.holds(&terms, delete);
-            }
-            self.apply_brake(now, out);
-
-            // They wait only for this decision. Those that the peer applies are counted afterwards.
-            for delete in &deletes {
-                self.brake.land(&terms, delete, false);
-            }
-        }
-
-        let must_wait = self.held().deletes || self.is_counting;
-        out.push(if must_wait { Action::PostponeDeletes } else { Action::SendDeletes { deletes, next } });
-    }
-
-    /// Lets the brake count the deletes that went ahead of the link, and were new to the peer.
-    pub(super) fn on_deletes_applied(&mut self, applied: &[Change]) {
-        if let Some(terms) = &self.settings.brake {
-            for delete in applied {
-                self.brake.land(terms, delete, true);
-                self.brake.let_pass(&delete.version);
-            }
-        }
-    }
-
     /// Whether a change has a live version that the peer has not staged, or cannot publish.
     fn is_lacking(&self, entry: &Entry) -> bool {
         let is_staged = matches!(entry.stage, Stage::Staged(_)) && self.sequence.error.is_none();
-        entry.item.change.version.is_live() && !is_staged && entry.stage != Stage::Held
+        entry.item.change.version.is_live() && !is_staged
     }
 
     /// Skips the changes with these numbers, as far as the limit on retry rows allows, and returns how many were skipped.

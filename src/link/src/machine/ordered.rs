@@ -4,7 +4,6 @@
 //! gets one change at a time, and its acknowledgement is then the publication. A run keeps the [`Mode`] with which it began, so
 //! an acknowledgement always means what it meant when its push was sent.
 use super::{Flight, Load};
-use crate::brake::is_delete;
 use crate::order::{Blocker, Disorder, Mode, OrderState, Placement, PollAnswer, Wait};
 use crate::planted::{self, Planted};
 use crate::scope::{self, Item};
@@ -93,9 +92,6 @@ impl Machine {
     }
 
     fn wait_of(&self, entry: &Entry) -> Wait {
-        if entry.stage == Stage::Held {
-            return Wait::Brake;
-        }
         match self.sequence.failures.get(&entry.item.row_id()) {
             Some(row) if row.state == RowState::Parked => Wait::Parked,
             Some(_) => Wait::Retry,
@@ -140,35 +136,9 @@ impl Machine {
             for (_, change) in batch {
                 let item = Item { change: change.clone(), batch: read, ticket: 0 };
                 self.pending.add(change.pending_since, item.bytes());
-                items.push((item, self.initial_stage(change)));
+                items.push(item);
             }
             self.sequence.push_batch(items);
-        }
-    }
-
-    /// Checks a new change against the brake, and returns its initial stage. A held delete keeps its number, so nothing
-    /// after it is published.
-    fn initial_stage(&mut self, change: &Change) -> Stage {
-        let is_held = self.settings.brake.as_ref().is_some_and(|terms| self.brake.holds(terms, change));
-        if !is_held {
-            return Stage::Waiting;
-        }
-        if planted::has(Planted::CursorPastBraked) { Stage::Staged(Outcome::Superseded) } else { Stage::Held }
-    }
-
-    /// Sends the deletes that the brake has held.
-    pub(super) fn on_released(&mut self, out: &mut Vec<Action>) {
-        // An unordered link and a backfill have dropped their held deletes, and must read them again.
-        let has_all_deletes = self.settings.commit_order && !self.existing.holds_floor();
-        if !has_all_deletes {
-            return self.rewind(out);
-        }
-
-        // The run goes on, so the peer keeps what it has staged.
-        self.brake.forget_waiting();
-        let held = self.sequence.entries().filter(|(_, entry)| entry.stage == Stage::Held).map(|(number, _)| number);
-        for number in Vec::from_iter(held) {
-            self.sequence.set(number, Stage::Waiting);
         }
     }
 
@@ -179,9 +149,6 @@ impl Machine {
         while let Some(number) = self.sequence.next_ready() {
             let Entry { item, stage, .. } = self.sequence.get(number);
             debug_assert_eq!(*stage, Stage::Waiting, "only a waiting change is ready");
-            if self.is_counting && is_delete(&item.change.version) {
-                return;
-            }
 
             // A skipped version must not block the link again, after a restart or with a later change.
             let was_skipped = self.rows.len() > 0 && self.rows.get(&item.row_id()).is_some();
@@ -197,7 +164,6 @@ impl Machine {
             }
 
             let change = item.change.clone();
-            self.brake.let_pass(&change.version);
             self.sequence.set(number, Stage::Flying);
             let id = self
                 .start_transfer(now, Flight { key: change.version.key.clone(), weight, load: Load::Ordered(number) });
@@ -290,7 +256,7 @@ impl Machine {
             let pending_since = item.change.pending_since;
             let bytes = item.bytes();
             self.pending.remove(pending_since, bytes);
-            self.finish_at_brake(&item, outcome == Outcome::Applied);
+            self.count_delivered(&item, outcome);
             self.progress.finish(item.batch);
             self.clear_error();
 
@@ -324,8 +290,6 @@ impl Machine {
         }
 
         match self.wait_of(entry) {
-            // Its retry row would take a held delete past the brake.
-            Wait::Brake => false,
             Wait::Parked => true,
             Wait::Transfer | Wait::Retry => !which.parked_only,
         }
@@ -334,7 +298,6 @@ impl Machine {
     /// Takes a change out of the order, and gives it a retry row.
     pub(super) fn skip_change(&mut self, now: Millis, number: u64, cause: SkipCause) {
         let stage = self.sequence.get(number).stage;
-        debug_assert_ne!(stage, Stage::Held, "a skip must not take a delete past the brake");
 
         // The peer gives up a staged change only together with its run. For any other, it is told that the slot stays empty.
         self.ordering.needs_new_run |= matches!(stage, Stage::Staged(_));
@@ -344,7 +307,6 @@ impl Machine {
         // The row must exist before the cursor may pass the change.
         let id = item.row_id();
         let is_new = self.rows.get(&id).is_none();
-        self.finish_at_brake(&item, is_new);
         self.make_row(&id, &item);
         self.progress.finish(item.batch);
         if is_new {

@@ -2,7 +2,7 @@
 use super::Phase;
 use crate::lag::{Pending, earliest};
 use crate::planted::{self, Planted};
-use crate::{BackfillScan, Holdback, LinkFigures, LinkState, Machine, MassDeletes, Millis, scope};
+use crate::{BackfillScan, LinkFigures, LinkState, Machine, Millis, scope};
 use storage_core::feed::Cursor;
 use storage_model::version::Version;
 
@@ -38,29 +38,15 @@ impl Machine {
         scope::includes(&self.settings, version)
     }
 
-    /// The changes that the link is currently holding back.
-    pub fn held(&self) -> Holdback {
-        let is_all = self.settings.suspend || self.phase != Phase::Running;
-        Holdback { all: is_all, deletes: is_all || self.brake.engaged_at().is_some() }
-    }
-
-    /// Returns the state of the mass-delete brake.
-    pub fn brake_state(&self) -> Option<crate::BrakeState> {
-        self.brake.state()
-    }
-
-    /// Returns how the brake treats a mass delete.
-    pub fn mass_deletes(&self) -> MassDeletes {
-        self.brake.mass_deletes
+    /// Whether the link sends nothing, because it is suspended or stopping.
+    pub fn is_held(&self) -> bool {
+        self.settings.suspend || self.phase != Phase::Running
     }
 
     /// Returns the link's statistics. They exclude changes after [`Machine::cursor`], so the caller adds the store's
     /// backlog.
     pub fn shown(&self, now: Millis) -> LinkFigures {
         let rows = if planted::has(Planted::LagWithoutRows) { &Pending::default() } else { &self.rows.pending };
-        let (braked, _) = self.brake.held();
-        // In commit order, held and failed changes are still among the pending ones.
-        let dropped = if self.settings.commit_order { 0 } else { braked };
 
         let failures = &self.sequence.failures;
         let mut parked_by = self.rows.parked_by().clone();
@@ -69,7 +55,7 @@ impl Machine {
         LinkFigures {
             state: self.state(now).word(),
             oldest_pending: earliest(self.oldest_unfinished(), rows.oldest()),
-            pending_versions: self.pending.versions + self.existing.pending.versions + rows.versions + dropped,
+            pending_versions: self.pending.versions + self.existing.pending.versions + rows.versions,
             pending_bytes: self.pending.bytes.saturating_add(self.existing.pending.bytes).saturating_add(rows.bytes),
             existing_versions: self.existing.pending.versions,
             existing_bytes: self.existing.pending.bytes,
@@ -77,9 +63,7 @@ impl Machine {
             parked_versions: self.rows.parked() + failures.parked(),
             parked_by,
             clock_ahead_versions: self.rows.clock_ahead() + failures.clock_ahead(),
-            braked_versions: braked,
-            braked_since: self.brake.engaged_at(),
-            recent_deletes: self.settings.brake.as_ref().map_or(0, |terms| self.brake.recent(now, terms)),
+            recent_deletes: self.deletes.as_ref().map_or(0, |deletes| deletes.recent(now)),
             in_flight: self.flights.len() as u64,
             copies_since: self.existing.since(),
             compares: self.existing.is_comparing(),
@@ -92,16 +76,13 @@ impl Machine {
             () if self.phase == Phase::Stopped => LinkState::Stopped,
             () if self.settings.suspend => LinkState::Suspended,
             () if !self.is_peer_up || now < self.paused_until => LinkState::PeerDown,
-            () if self.brake.engaged_at().is_some() => LinkState::Braked,
             () if !self.is_caught_up => LinkState::CatchingUp,
             () => LinkState::Live,
         }
     }
 
-    /// Returns the commit time of the oldest change that was read but is not replicated and has no retry row. This
-    /// includes deletes held by the brake.
+    /// Returns the commit time of the oldest change that was read but is not replicated and has no retry row.
     pub(crate) fn oldest_unfinished(&self) -> Option<Millis> {
-        let (_, held) = self.brake.held();
-        earliest(earliest(self.pending.oldest(), self.existing.pending.oldest()), held)
+        earliest(self.pending.oldest(), self.existing.pending.oldest())
     }
 }

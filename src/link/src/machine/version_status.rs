@@ -4,7 +4,6 @@
 //! feed. Only the peer and the store can tell which.
 use super::Load;
 use crate::scope::why_not;
-use crate::sequence::Stage;
 use crate::{Machine, Millis, Row, RowState};
 use std::cmp::Reverse;
 use storage_model::version::Version;
@@ -42,8 +41,7 @@ impl Machine {
         if let Some(item) = self.queue.of_key(&version.key).find(|item| item.is_of(&id)) {
             return VersionStatus::Queued { pending_since: item.change.pending_since };
         }
-        let ordered =
-            self.sequence.of_version(&id).map(|number| self.sequence.get(number)).find(|it| it.stage != Stage::Held);
+        let ordered = self.sequence.of_version(&id).next().map(|number| self.sequence.get(number));
         match (self.rows.get(&id).or(self.sequence.failures.get(&id)), ordered) {
             (Some(row), _) => VersionStatus::Row(row.clone()),
             (None, Some(entry)) => VersionStatus::Queued { pending_since: entry.item.change.pending_since },

@@ -2,7 +2,6 @@
 use super::*;
 use crate::order::{Disorder, PollAnswer, Wait};
 use std::assert_matches;
-use storage_model::version::Stamp;
 use storage_protocol::publication::{Poll, PollProblem, Progress};
 
 const EIGHT_DAYS: Millis = 8 * 86_400_000;
@@ -157,24 +156,6 @@ fn a_transfer_that_was_skipped_on_its_way_does_not_count_as_delivered() {
 }
 
 #[test]
-fn the_brake_stops_publication_but_not_staging() {
-    let brake = Some(BrakeThresholds { percent: 10, window_millis: 60_000, versions_min: 2 });
-    let mut link = staging(Settings { brake, ..settings() });
-    let read = || Event::Changed {
-        changes: vec![delete(1), delete(2), change(3, "here")],
-        cursor: cursor(3),
-        cuts: Vec::new(),
-    };
-    assert!(acknowledge(&mut link, 10, read(), None).is_empty());
-    acknowledge(&mut link, 11, Event::Counted { versions: 4, objects: None }, None);
-    assert_eq!(acknowledge(&mut link, 12, read(), None), [2]);
-    assert!(acknowledge(&mut link, EIGHT_DAYS, Event::Tick, None).is_empty());
-    assert_eq!(link.skipped_by(EIGHT_DAYS, skip()), 0);
-    assert_eq!((blocker(&link), link.shown(EIGHT_DAYS).pending_versions), (("key-1".into(), Wait::Brake), 3));
-    assert_eq!(acknowledge(&mut link, EIGHT_DAYS, Event::Release, None), [0, 1]);
-}
-
-#[test]
 fn a_full_peer_gets_more_only_after_it_has_published() {
     let mut link = staging(settings());
     let sent = pushes(&link.step(10, changed(1..=2)));
@@ -240,33 +221,11 @@ fn a_parked_version_that_was_deleted_is_left_out_and_the_order_is_disturbed() {
 }
 
 #[test]
-fn deletes_go_ahead_of_a_blocked_link_only_after_a_while_and_only_past_the_brake() {
-    let purge = |number| {
-        let mut change = change(number, "here");
-        std::sync::Arc::make_mut(&mut change.version).purges =
-            Stamp::new(Hlc::from_millis(number), Origin::new("here")).into();
-        change
-    };
-    let brake = Some(BrakeThresholds { percent: 10, window_millis: 600_000, versions_min: 4 });
-    let mut link = staging(Settings { version_deletes: true, brake, ..settings() });
+fn deletes_go_ahead_of_a_blocked_link_only_after_a_while() {
+    let mut link = staging(settings());
     acknowledge(&mut link, 10, changed(1..=1), Some(0));
     assert!(link.blocking_error().is_some());
     assert_eq!([12, 60_000].map(|now| link.is_overdue(now)), [false, true]);
-
-    let propose = |deletes: &[Change]| Event::DeletesProposed { deletes: deletes.to_vec(), next: cursor(9) };
-    let send = |deletes: &[Change]| Action::SendDeletes { deletes: deletes.to_vec(), next: cursor(9) };
-    let actions = link.step(60_000, propose(&[purge(2)]));
-    assert!(actions.contains(&send(&[purge(2)])) && !actions.iter().any(is_count), "{actions:?}");
-    link.step(60_000, Event::DeletesApplied(vec![purge(2)]));
-
-    let more = [3, 4, 5].map(purge);
-    let actions = link.step(60_000, propose(&more));
-    assert_matches!(actions[..], [Action::Count { .. }, Action::PostponeDeletes, ..], "{actions:?}");
-    link.step(60_001, Event::Counted { versions: 8, objects: None });
-    assert!(link.held().deletes && link.step(60_002, propose(&more)).contains(&Action::PostponeDeletes));
-
-    link.step(60_003, Event::Release);
-    assert!(link.step(60_004, propose(&more)).contains(&send(&more)));
 }
 
 #[test]

@@ -164,22 +164,6 @@ fn a_place_the_feed_has_lost_is_made_up_for_by_comparing_every_key() {
 }
 
 #[test]
-fn a_comparison_waits_for_a_brake_that_holds_deletes() {
-    let mut link = up(settings());
-    let held = BrakeState { engaged_at: Some(1), released_through: 0, release: 0 };
-    let recorded = Checkpoint { cursor: Some(cursor(20)), brake: Some(held), ..Checkpoint::default() };
-    let terms = BrakeThresholds { percent: 10, window_millis: 60_000, versions_min: 10 };
-    let mut braked =
-        Machine::new(Settings { brake: Some(terms), ..settings() }, Some(recorded), Vec::new(), Options::seeded(1));
-    braked.step(1, Event::PeerUp(Mode::Serial));
-    for (link, is_read) in [(&mut link, true), (&mut braked, false)] {
-        let out = link.step(2, Event::Expired { head: cursor(50) });
-        assert_eq!(comparison(&out).is_some(), is_read);
-    }
-    assert!(comparison(&braked.step(3, Event::Release)).is_some(), "a person let them go");
-}
-
-#[test]
 fn a_comparison_begins_anew_under_a_wider_rule_and_goes_on_under_a_narrower_one() {
     let narrow = Settings { prefix: "key-1".into(), ..settings() };
     let mut link = up(narrow.clone());
@@ -378,7 +362,7 @@ fn a_link_that_takes_over_keys_during_a_comparison_compares_them_too() {
             floor: Some(cursor(at)),
             committed_through: at,
             reach: Some(reach),
-            brake: None,
+            delete_hold: None,
         }
     };
     let mut former = Machine::new(late.clone(), Some(started(30)), Vec::new(), Options::seeded(1));

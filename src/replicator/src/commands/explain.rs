@@ -269,7 +269,7 @@ fn state(
         return (VersionState::Blocked, format!("{}: {}", c.reason, c.message));
     }
     let older = if peer_item.is_some() { "the peer has an older state of this version; " } else { "" };
-    let (state, why) = state_on_link(view, version, standing, at_peer.is_ok(), report);
+    let (state, why) = state_on_link(view, standing, at_peer.is_ok(), report);
     match at_peer {
         Ok(_) => (state, format!("{older}{why}")),
         Err(reason) if why.is_empty() => (state, reason.to_string()),
@@ -280,7 +280,6 @@ fn state(
 /// State and reason of a version that the rule sends and the peer lacks, as far as its link knows.
 fn state_on_link(
     view: &LinkView,
-    version: &Version,
     standing: Option<&VersionStatus>,
     is_peer_known: bool,
     report: Option<&LinkReport>,
@@ -305,17 +304,9 @@ fn state_on_link(
         (Some(VersionStatus::Flying), _) => (VersionState::InFlight, "transfer in progress".into()),
         (Some(VersionStatus::Queued { .. }), _) => (VersionState::Pending, "queued for transfer".into()),
         (None, _) => (VersionState::Unknown, "this process does not own the link; ask the replicator that does".into()),
-        (_, _) if is_delete(version) && report.is_some_and(|l| l.braked_since.is_some()) && is_peer_known => (
-            VersionState::Braked,
-            format!("held by the mass-delete brake; to replicate it, run isthmus rule release {}", view.rule.name),
-        ),
         (_, _) if is_peer_known => (VersionState::Pending, "not yet read from the change feed".into()),
         (_, _) => (VersionState::Unknown, String::new()),
     }
-}
-
-fn is_delete(version: &Version) -> bool {
-    version.purged().is_some() || version.is_delete_marker()
 }
 
 fn version_places(version: &Version, places: Vec<Place>) -> VersionPlaces {

@@ -3,7 +3,6 @@
 use crate::error::AdminError;
 use crate::monitoring::link_status::LinkStatus;
 use crate::operations::migration::Migrations;
-use crate::outbound::run::feed::BATCH;
 use crate::outbound::run::question::LinkQuestion;
 use crate::outbound::send::far_end::FarEnd;
 use crate::state::names::{check_peer, existing};
@@ -11,22 +10,15 @@ use crate::state::outages::Outages;
 use crate::state::suspensions::Subject;
 use futures::future::join_all;
 use isthmus_journal::{Conflict, Journal};
-use isthmus_link::{ROWS_MAX, RetryRequest, Row, RowState, is_delete};
+use isthmus_link::{ROWS_MAX, RetryRequest, Row, RowState};
 use isthmus_report::LinkReport;
-use isthmus_report::answer::{ConflictReport, DeleteReport, RowReport, VersionMark};
+use isthmus_report::answer::{ConflictReport, RowReport, VersionMark};
 use isthmus_rule::plan::LinkName;
-use isthmus_rule::{Destination, Resources, Rule};
+use isthmus_rule::{Destination, Direction, Resources, Rule};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 use storage_model::version::VersionId;
-use tokio::time::timeout;
-
-/// Most changes of one link that are searched for deletes its brake holds back.
-const DELETES_READ: usize = 16_384;
-/// How long a feed may yield nothing before it counts as read to its end.
-const FEED_END: Duration = Duration::from_millis(250);
 
 fn not_pushed_here() -> AdminError {
     AdminError::Unavailable("this process does not currently own any matching link; see isthmus status".into())
@@ -137,20 +129,24 @@ impl Commands {
         if counts.is_empty() { Err(not_pushed_here()) } else { Ok(counts.into_iter().sum()) }
     }
 
-    /// Releases the deletes that the brake of a rule or a migration holds back; returns how many.
+    /// Lets a migration delete the versions from its copy that have vanished from the old store. Returns their number.
     ///
     /// # Errors
-    /// [`AdminError`]: there is no such rule, or this process owns none of its links.
-    pub async fn release(&self, rule: &str) -> Result<u64, AdminError> {
-        let (mut released, mut answered) = (0, 0);
+    /// [`AdminError`]: there is no such migration, or this process does not own its link.
+    pub fn release(&self, rule: &str) -> Result<u64, AdminError> {
         let named = self.named(Some(rule), None)?;
-        for link in &named {
-            if let Some(deletes) = self.status.links.ask(&link.name, LinkQuestion::Release).await {
-                let vanished = self.status.links.import(&link.name).map_or(0, |import| import.release_vanished());
-                (released, answered) = (released + deletes + vanished, answered + 1);
-            }
+        let Some(link) = named.iter().find(|link| link.rule.direction == Direction::Mirror) else {
+            let advice = format!("if it is suspended, run: isthmus rule resume {rule}");
+            return Err(AdminError::Invalid(format!(
+                "rule {rule} is no migration, and has nothing to release; {advice}"
+            )));
+        };
+
+        let is_owned = self.status.links.watch(&link.name).is_some_and(|watch| watch.route.borrow().is_some());
+        match self.status.links.import(&link.name) {
+            Some(import) if is_owned => Ok(import.release_vanished()),
+            _ => Err(not_pushed_here()),
         }
-        if answered == 0 { Err(not_pushed_here()) } else { Ok(released) }
     }
 
     /// Lists up to `limit` failed versions per link, parked ones first.
@@ -180,41 +176,6 @@ impl Commands {
         let mut all: Vec<_> = join_all(reports).await.into_iter().flatten().collect();
         all.sort_by_key(|row| Reverse(row.pending_since));
         all.truncate(limit);
-        all
-    }
-
-    /// Lists up to `limit` deletes per link that the mass-delete brake is holding, oldest first. The deletes are read from
-    /// the change feed, so only those among the next [`DELETES_READ`] changes after the link's cursor are found.
-    pub async fn deletes(&self, limit: usize) -> Vec<DeleteReport> {
-        let mut all = Vec::new();
-        let Ok(mut named) = self.named(None, None) else { return all };
-        let braked = self.links_where(|link| link.braked_since.is_some());
-        named.retain(|link| braked.contains(&link.key()));
-        for link in named {
-            let Some(mut cursor) = self.status.links.ask(&link.name, LinkQuestion::Place).await else { continue };
-            let (mut read, mut listed) = (0, 0);
-            // At its head a feed waits for the next change: the braked deletes end there.
-            while read < DELETES_READ
-                && listed < limit
-                && let Ok(Ok(batch)) =
-                    timeout(FEED_END, self.status.store.changes(&link.rule.bucket, cursor.as_ref(), BATCH)).await
-            {
-                read += batch.events.len().max(1);
-                let deletes = batch.events.iter().filter(|e| is_delete(&e.version)).take(limit - listed);
-                let before = all.len();
-                all.extend(deletes.map(|event| DeleteReport {
-                    rule: link.rule.name.clone(),
-                    bucket: link.rule.bucket.clone(),
-                    peer: link.name.peer.clone(),
-                    key: event.version.key.clone(),
-                    version_id: event.version.id.to_string(),
-                    is_permanent: event.version.purged().is_some(),
-                    pending_since: event.pending_since,
-                }));
-                listed += all.len() - before;
-                cursor = Some(batch.cursor);
-            }
-        }
         all
     }
 

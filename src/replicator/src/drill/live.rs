@@ -5,7 +5,7 @@ use super::site::DrillSite;
 use crate::outbound::drill_registry::DrilledLink;
 use crate::outbound::send::push::link_name;
 use anyhow::{Context, anyhow, bail, ensure};
-use isthmus_drill::{LIVE_DELETES_MAX, Plan, Type, place};
+use isthmus_drill::{Plan, Type, place};
 use isthmus_peer::frame::drill::LiveLink;
 use isthmus_report::LinkState;
 use isthmus_report::failover::GroupReport;
@@ -113,7 +113,8 @@ fn check_drillable(site: &DrillSite, view: &LinkView) -> anyhow::Result<()> {
     let is_this_link = |rule: &str, peer: &str| rule == view.rule.name && peer == view.peer.name();
     let link = reports.iter().find(|l| is_this_link(&l.rule, &l.peer)).context("has no running link")?;
     if let Some(suspended) = &link.suspended {
-        bail!("is suspended by {}", suspended.cause());
+        let joint = if suspended.is_mass_delete { "" } else { "suspended by " };
+        bail!("is {joint}{}", suspended.cause());
     }
     ensure!(link.state() == LinkState::Live, "is in state {}, but must be live", link.state);
     let lag = link.lag_seconds.context("has an unknown lag at the moment")?;
@@ -141,14 +142,6 @@ fn own_link(site: &DrillSite, view: &LinkView) -> anyhow::Result<OwnLink> {
             "the contacted replicator at site {site} does not own the link of rule {rule}; use the replicator that does"
         )
     })?;
-    let sends_deletes = replicate.delete_markers || replicate.version_deletes;
-    if sends_deletes && view.rule.brake.versions_min < LIVE_DELETES_MAX {
-        let most = view.rule.brake.versions_min;
-        bail!(
-            "the brake of rule {rule} engages at {most} deletes, and a live drill deletes up to \
-             {LIVE_DELETES_MAX} test objects; raise brake.minVersions, or run a canary drill"
-        );
-    }
     let live_link = LiveLink {
         link: link_name(&route.id),
         from: view.rule.bucket.clone(),

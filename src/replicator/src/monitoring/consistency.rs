@@ -43,13 +43,12 @@ pub(super) fn judge(replica: &mut Consistency, link: &LinkReport, rule: &Rule, w
     let blocker = order.blocker.filter(|it| match it.cause {
         Wait::Transfer => is_slow && it.bytes >= BLOCKER_BYTES_MIN,
         Wait::Retry => is_slow,
-        Wait::Parked | Wait::Brake => true,
+        Wait::Parked => true,
     });
     replica.blocker = blocker.map(|it| Blocker {
         version_id: it.version_id.to_string(),
         bytes: it.bytes,
         has_failed: matches!(it.cause, Wait::Retry | Wait::Parked),
-        is_braked: matches!(it.cause, Wait::Brake),
         key: Some(it.key),
     });
 }

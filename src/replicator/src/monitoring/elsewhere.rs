@@ -155,7 +155,6 @@ async fn measured(
         parked_versions,
         retry_versions: failed.iter().filter(|row| row.state == RowState::Pending).count() as u64,
         last_error: failed.first().map(|row| row.last_error.clone()),
-        braked_since: checkpoint.brake.as_ref().and_then(|brake| brake.engaged_at),
         compares,
         existing_versions: (!has_pass).then_some(0),
         conditions: recreated::condition_of(&view.rule, checkpoint).into_iter().collect(),

@@ -151,7 +151,7 @@ impl Receipts {
     /// Returns what holds a bucket back at its sender, if only an operator there can end that.
     pub(crate) fn lasting_limit(bucket: &ReceivedBucket) -> Option<&str> {
         let limit = bucket.limited_by.as_deref()?;
-        [Cause::Braked, Cause::Parked, Cause::Stopped].iter().any(|it| limit.ends_with(it.phrase())).then_some(limit)
+        [Cause::Parked, Cause::Stopped].iter().any(|it| limit.ends_with(it.phrase())).then_some(limit)
     }
 
     /// Returns a condition for each peer whose archive this site is, and whose writes do not arrive. `links` are this site's own.

@@ -395,7 +395,7 @@ fn id_of(name: &str) -> Option<&str> {
     name.strip_prefix(PREFIX).filter(|_| is_canary(name))
 }
 
-/// The rule of a canary: everything in its bucket to one peer, deletes included, without a brake.
+/// The rule of a canary: everything in its bucket to one peer, deletes included.
 fn rule(id: &str, site: &str, peer: &str) -> Rule {
     let name = canary(id);
     let mirror = Rule::mirror(name.clone(), name.clone(), site, &name, peer);

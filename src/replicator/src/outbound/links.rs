@@ -21,6 +21,7 @@ use super::send::limits::SiteLimits;
 use super::send::link_watch::LinkWatch;
 use crate::sharing::members::Members;
 use crate::sharing::members::clearance::Clearance;
+use crate::state::suspensions::SuspensionStore;
 use crate::state::tasks::Tasks;
 use isthmus_backend::external::ExternalStore;
 use isthmus_backend::source::{self, Source};
@@ -118,6 +119,7 @@ pub(crate) struct Links {
     refs: Refs,
     pub(crate) drills: Arc<Drills>,
     members: Arc<Members>,
+    suspensions: Arc<SuspensionStore>,
     refill: Arc<Refill>,
     comparer: Comparer,
     tasks: Tasks,
@@ -156,6 +158,7 @@ impl Links {
         refs: Refs,
         drills: Arc<Drills>,
         members: Arc<Members>,
+        suspensions: Arc<SuspensionStore>,
         comparer: Comparer,
         tasks: Tasks,
     ) -> Self {
@@ -168,6 +171,7 @@ impl Links {
             refs,
             drills,
             members,
+            suspensions,
             refill: comparer.refill.clone(),
             comparer,
             tasks,
@@ -449,6 +453,7 @@ impl Links {
             route: tell_route,
             journal_failure: tell_journal_failure,
             watch: bucket.clone(),
+            suspensions: self.suspensions.clone(),
             may_start: self.may_start.subscribe(),
             is_successor,
         };

@@ -14,9 +14,11 @@ pub mod feed;
 mod full_peer;
 pub(crate) mod gauges;
 mod idle;
+mod mass_delete;
 mod measure;
 mod next;
 mod obstacle;
+mod old_brake;
 mod ordered;
 pub mod owner;
 mod perform;
@@ -25,7 +27,6 @@ pub mod question;
 mod receipt;
 pub mod recreated;
 pub mod removal;
-mod saved_brake;
 
 use super::refill::Losses;
 use super::send::attempts::Attempts;
@@ -35,7 +36,7 @@ pub use super::send::push::{consumer_name, link_of_consumer};
 use idle::Idle;
 use isthmus_backend::Cursor;
 use isthmus_journal::Journal;
-use isthmus_link::{BackfillScan, Event, Machine, MassDeletes, Scope, Settings};
+use isthmus_link::{BackfillScan, Event, Machine, Scope, Settings};
 use isthmus_report::labels::LinkLabels;
 use isthmus_report::{ConditionReport, LinkReport};
 use isthmus_rule::plan::LinkView;
@@ -72,6 +73,8 @@ pub enum Ended {
     Removed,
     /// The link drained because links are being rebalanced, and another replicator process will take it over.
     CalledBack,
+    /// The link drained after a mass delete, and must start again to be suspended.
+    MassDelete,
     /// The source bucket was deleted or recreated.
     BucketGone,
     /// The link's lease was lost, so nothing more may be sent or recorded.
@@ -208,11 +211,6 @@ impl RunningLink<'_> {
 
     /// Passes an event to the state machine, and performs the resulting actions.
     fn step(&mut self, event: Event) {
-        let can_engage_brake = matches!(event, Event::Changed { .. } | Event::Existing { .. } | Event::Counted { .. });
-        if can_engage_brake {
-            self.follow_mass_deletes();
-        }
-
         let actions = self.link.step(self.clock.now_millis(), event);
         self.reports.observe(&self.link);
         self.notice_dropped_version();
@@ -221,19 +219,8 @@ impl RunningLink<'_> {
         }
 
         self.brought = Brought::default();
-        let holdback = self.link.held();
-        self.route.held.send_if_modified(|last| std::mem::replace(last, holdback) != holdback);
-    }
-
-    /// Tells the state machine if the treatment of mass deletes has changed, which depends on the peer's recovery window.
-    fn follow_mass_deletes(&mut self) {
-        let Some(clearance) = &self.route.limits.clearance else { return };
-        let passes = clearance.members.passes_mass_deletes(self.view.peer.name(), &self.view.rule);
-        let treatment = if passes { MassDeletes::Pass } else { MassDeletes::Hold };
-
-        if treatment != self.link.mass_deletes() {
-            self.step(Event::MassDeletes(treatment));
-        }
+        let is_held = self.link.is_held();
+        self.route.is_held.send_if_modified(|last| std::mem::replace(last, is_held) != is_held);
     }
 
     /// Passes on a change in the window of an external S3 target. A new far end starts with the default window.

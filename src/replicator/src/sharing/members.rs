@@ -123,7 +123,7 @@ pub struct Members {
     pub(crate) rule_windows: rule_windows::RuleWindows,
     /// Notified when a peer accepts other deletes than before.
     pub(crate) acceptances: Notify,
-    /// When a mass delete last passed in each bucket, in Unix milliseconds.
+    /// When a link last found a mass delete in each bucket, in Unix milliseconds.
     mass_deletes: Mutex<BTreeMap<String, u64>>,
     /// Whether the derived rules are still missing after the start.
     pub(crate) is_loading: AtomicBool,

@@ -1,5 +1,7 @@
-//! Tracks what operators have paused with `isthmus rule suspend`. Suspensions are stored in the journal, which a site's
-//! replicators share, and are applied to the rule set before links are planned. They stop only outgoing replication.
+//! Tracks what operators have paused with `isthmus rule suspend`, and the links that have stopped for a mass delete.
+//!
+//! Suspensions are stored in the journal, which a site's replicators share, and are applied to the rule set before links are
+//! planned. They stop only outgoing replication.
 mod backup;
 
 use isthmus_backend::Store;
@@ -9,7 +11,6 @@ use isthmus_rule::{Destination, Resources, Rule};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::Notify;
@@ -30,6 +31,17 @@ pub enum Subject {
 struct SuspensionRow {
     /// When the subject was suspended, in Unix milliseconds.
     suspended_at: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_mass_delete: bool,
+}
+
+/// Since when, and why, a subject is suspended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Suspension {
+    /// When the subject was suspended, in Unix milliseconds.
+    pub since: u64,
+    /// Whether a link has suspended itself after a mass delete.
+    pub is_mass_delete: bool,
 }
 
 impl Subject {
@@ -75,9 +87,9 @@ impl Subject {
     }
 }
 
-/// All active suspensions, each with its start time in Unix milliseconds.
+/// All active suspensions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Suspensions(BTreeMap<Subject, u64>);
+pub struct Suspensions(BTreeMap<Subject, Suspension>);
 
 impl Suspensions {
     /// Extracts the suspensions from `states`, the key-value entries saved in the journal. All other entries are ignored.
@@ -85,22 +97,34 @@ impl Suspensions {
         let suspended = states.iter().filter_map(|(subject, state)| {
             let subject = Subject::parse(subject)?;
             let state: SuspensionRow = serde_json::from_str(state).ok()?;
-            Some((subject, state.suspended_at?))
+            Some((subject, Suspension { since: state.suspended_at?, is_mass_delete: state.is_mass_delete }))
         });
         Suspensions(suspended.collect())
     }
 
-    /// Suspends a rule, peer or link. If it is already suspended, the original start time is kept.
+    /// Whether this very subject is suspended, and not only a rule or peer that it belongs to.
+    pub fn contains(&self, subject: &Subject) -> bool {
+        self.0.contains_key(subject)
+    }
+
+    /// Suspends a rule, peer or link. An existing suspension stays as it is, unless only the new one is for a mass delete.
     ///
     /// # Errors
     /// Returns the journal's errors; nothing is suspended then.
-    pub async fn suspend(&mut self, journal: &dyn Journal, subject: Subject, now: u64) -> Result<(), journal::Error> {
-        if let Entry::Vacant(entry) = self.0.entry(subject) {
-            let state = serde_json::to_string(&SuspensionRow { suspended_at: Some(now) })
-                .expect("the value serializes to JSON");
-            journal.set_verb_state(&entry.key().text(), Some(&state)).await?;
-            entry.insert(now);
+    pub async fn suspend(
+        &mut self,
+        journal: &dyn Journal,
+        subject: Subject,
+        new: Suspension,
+    ) -> Result<(), journal::Error> {
+        if self.0.get(&subject).is_some_and(|old| old.is_mass_delete || !new.is_mass_delete) {
+            return Ok(());
         }
+
+        let row = SuspensionRow { suspended_at: Some(new.since), is_mass_delete: new.is_mass_delete };
+        let state = serde_json::to_string(&row).expect("the value serializes to JSON");
+        journal.set_verb_state(&subject.text(), Some(&state)).await?;
+        self.0.insert(subject, new);
         Ok(())
     }
 
@@ -109,7 +133,11 @@ impl Suspensions {
     /// # Errors
     /// Returns the journal's errors; some parts may still be suspended, and calling again is safe.
     pub async fn resume(&mut self, journal: &dyn Journal, subject: &Subject) -> Result<(), journal::Error> {
-        let resumed: Vec<Subject> = self.0.keys().filter(|other| subject.includes(other)).cloned().collect();
+        // Whoever resumes a peer, as after maintenance, has not decided on the mass delete in one of its buckets.
+        let decides_deletes = !matches!(subject, Subject::Peer(_));
+        let ended =
+            self.0.iter().filter(|(other, it)| subject.includes(other) && (decides_deletes || !it.is_mass_delete));
+        let resumed: Vec<Subject> = ended.map(|(other, _)| other.clone()).collect();
         for subject in resumed {
             journal.set_verb_state(&subject.text(), None).await?;
             self.0.remove(&subject);
@@ -129,9 +157,11 @@ impl Suspensions {
     /// Returns the command or resource field that suspends a link, or `None` if the link is not suspended. `set` must hold
     /// the resources as written, without these suspensions applied.
     pub fn why(&self, set: &Resources, rule: &Rule, destination: &Destination) -> Option<Suspended> {
-        let command = self.0.iter().find(|(subject, _)| subject.covers(&rule.uid, &destination.peer));
-        if let Some((subject, since)) = command {
-            return Some(Suspended { by: subject.command(&rule.name), since: Some(*since) });
+        let covering = self.0.iter().filter(|(subject, _)| subject.covers(&rule.uid, &destination.peer));
+        if let Some((subject, &Suspension { since, is_mass_delete })) =
+            covering.min_by_key(|(_, it)| !it.is_mass_delete)
+        {
+            return Some(Suspended { by: subject.command(&rule.name), since: Some(since), is_mass_delete });
         }
         let document = match () {
             () if destination.suspend => format!("spec.destinations of ReplicationRule {}", rule.name),
@@ -142,7 +172,7 @@ impl Suspensions {
             () if set.sites.get(&rule.site).is_some_and(|s| s.suspend) => format!("spec.suspend of Site {}", rule.site),
             () => return None,
         };
-        Some(Suspended { by: document, since: None })
+        Some(Suspended { by: document, since: None, is_mass_delete: false })
     }
 }
 
@@ -187,12 +217,25 @@ impl SuspensionStore {
     /// # Errors
     /// Returns the journal's errors; nothing is suspended then.
     pub async fn suspend(&self, subject: Subject, now: u64) -> Result<(), journal::Error> {
+        self.add(subject, Suspension { since: now, is_mass_delete: false }).await?;
+        self.back_up().await;
+        Ok(())
+    }
+
+    /// Suspends a link for the mass delete that it found at `since`, and returns only once the store has its copy too.
+    ///
+    /// # Errors
+    /// Returns the errors of the journal and the store; calling again is safe.
+    pub async fn suspend_for_mass_delete(&self, link: Subject, since: u64) -> anyhow::Result<()> {
+        self.add(link, Suspension { since, is_mass_delete: true }).await?;
+        Box::pin(self.reconcile()).await
+    }
+
+    async fn add(&self, subject: Subject, suspension: Suspension) -> Result<(), journal::Error> {
         let mut stored = self.stored.lock().await;
-        stored.suspend(&*self.journal, subject, now).await?;
+        stored.suspend(&*self.journal, subject, suspension).await?;
         self.publish(&stored);
         self.replan.notify_one();
-        drop(stored);
-        self.back_up().await;
         Ok(())
     }
 
@@ -246,6 +289,27 @@ mod tests {
     use super::*;
     use test_journal::MemoryJournal;
 
+    fn by_command(since: u64) -> Suspension {
+        Suspension { since, is_mass_delete: false }
+    }
+
+    #[tokio::test]
+    async fn a_suspension_for_a_mass_delete_prevails_and_does_not_end_with_that_of_its_peer() {
+        let journal = MemoryJournal::default();
+        let mut suspensions = Suspensions::default();
+        let link = Subject::Link("r".into(), "ams".into());
+        let for_deletes = Suspension { since: 8, is_mass_delete: true };
+        for suspension in [by_command(7), for_deletes, by_command(9)] {
+            suspensions.suspend(&journal, link.clone(), suspension).await.unwrap();
+        }
+
+        suspensions.resume(&journal, &Subject::Peer("ams".into())).await.unwrap();
+        assert_eq!(Suspensions::of(&journal.verb_states().await.unwrap()).0.get(&link), Some(&for_deletes));
+
+        suspensions.resume(&journal, &Subject::Rule("r".into())).await.unwrap();
+        assert!(!suspensions.contains(&link));
+    }
+
     /// The console's Resume button looks for these options, to resume exactly what was suspended.
     #[test]
     fn the_command_shows_what_was_suspended() {
@@ -260,9 +324,9 @@ mod tests {
         let journal = MemoryJournal::default();
         let mut suspensions = Suspensions::default();
         let link = Subject::Link("r".into(), "ams".into());
-        suspensions.suspend(&journal, link.clone(), 7).await.unwrap();
-        suspensions.suspend(&journal, Subject::Peer("waw".into()), 8).await.unwrap();
-        suspensions.suspend(&journal, link, 9).await.unwrap();
+        suspensions.suspend(&journal, link.clone(), by_command(7)).await.unwrap();
+        suspensions.suspend(&journal, Subject::Peer("waw".into()), by_command(8)).await.unwrap();
+        suspensions.suspend(&journal, link, by_command(9)).await.unwrap();
         let mut restored = Suspensions::of(&journal.verb_states().await.unwrap());
         assert_eq!(restored, suspensions, "the second suspend changed nothing");
         restored.resume(&journal, &Subject::Rule("r".into())).await.unwrap();
@@ -275,7 +339,7 @@ mod tests {
         let journal = MemoryJournal::default();
         journal.set_full(true);
         let mut suspensions = Suspensions::default();
-        assert!(suspensions.suspend(&journal, Subject::Peer("waw".into()), 8).await.is_err());
+        assert!(suspensions.suspend(&journal, Subject::Peer("waw".into()), by_command(8)).await.is_err());
         assert_eq!(suspensions, Suspensions::default());
     }
 }

@@ -46,10 +46,9 @@ impl<'a> LinkRow<'a> {
     pub fn public_why(&self) -> String {
         let link = self.report;
         let suspended = link.suspended.is_some().then(|| "suspended".to_owned());
-        let braked = link.braked_since.map(|_| format!("MassDelete: {} deletes", link.braked_versions));
         let conditions = link.conditions.iter().map(|condition| condition.reason.to_string());
 
-        let reasons = Vec::from_iter(suspended.into_iter().chain(braked).chain(conditions));
+        let reasons = Vec::from_iter(suspended.into_iter().chain(conditions));
         if reasons.is_empty() { EMPTY.into() } else { reasons.join(", ") }
     }
 }

@@ -7,7 +7,7 @@ use crate::doc::Doc;
 use crate::index::Index;
 use crate::resource::drill::{DrillScope, FailoverDrillSpec};
 use crate::resource::job::{Compare, JobType, ReplicationJobSpec};
-use crate::site_replication::recovery_window::asks_for_brake;
+use crate::resource::replication_rule::Brake;
 use crate::{ForeignDoc, Resources, Rule, SiteDoc};
 use isthmus_drill::Plan;
 use isthmus_support::document::Node;
@@ -46,7 +46,8 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &Resources, index: &I
             let lacks_window = rule.order_with_window.is_some() && rule.recovery_window.is_none();
             let of_options =
                 select([(lacks_window, "spec.orderWithWindow", "the rule has no recoveryWindow; remove the field")]);
-            [rule_warnings(rule, rules, index, groups), of_options].concat()
+            let fields = ["spec.brake", "spec.brakeRelease", "spec.holdRecoverableDeletes"];
+            [rule_warnings(rule, rules, index, groups), of_options, brake_warnings(node, &fields)].concat()
         }
         Doc::User(user) => {
             user.policy.iter().flat_map(user_policy_warnings).map(|text| ("spec.policy", text)).collect()
@@ -66,8 +67,20 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &Resources, index: &I
             let why = format!("that site is no member; choose from {}", Vec::from_iter(members).join(", "));
             select([(is_unknown, "spec.switch.to", why.as_str())])
         }
-        Doc::Peer(_) | Doc::SiteGroup(_) | Doc::Class(_) => Vec::new(),
+        Doc::SiteGroup(_) => brake_warnings(node, &["spec.template.brake", "spec.template.holdRecoverableDeletes"]),
+        Doc::Peer(_) | Doc::Class(_) => Vec::new(),
     }
+}
+
+/// Returns warnings for those `fields` of the former mass-delete brake that have another value than the old CRDs filled in.
+fn brake_warnings(node: &Node, fields: &[&'static str]) -> Vec<Warning> {
+    let is_chosen = |field: &&str| {
+        let value = field.split('.').try_fold(node, |node, name| node.get(name)).map(Node::to_json).unwrap_or_default();
+        let has_old_thresholds = serde_json::from_value::<Brake>(value.clone()).is_ok_and(|it| it == Brake::default());
+        !(value.is_null() || value == 0 || has_old_thresholds)
+    };
+    let why = "has no effect: there is no mass-delete brake any more; remove the field";
+    fields.iter().copied().filter(is_chosen).map(|field| (field, why.to_owned())).collect()
 }
 
 fn rule_warnings(rule: &Rule, rules: &Resources, index: &Index, groups: &[&Doc]) -> Vec<Warning> {
@@ -91,11 +104,6 @@ fn rule_warnings(rule: &Rule, rules: &Resources, index: &Index, groups: &[&Doc])
             "spec.replicate.bucketDocuments",
             "every destination is a Peer of type S3, and bucket configuration is never sent to those; configure \
              the target bucket directly",
-        ),
-        (
-            !rule.replicate.delete_markers && asks_for_brake(rule, None),
-            "spec.brake",
-            "the rule replicates no deletes, because replicate.deleteMarkers is Disabled; remove the field",
         ),
     ])
 }

@@ -1,7 +1,7 @@
 //! Tests which links start, update and stop, and which of several overlapping rules replicates an object.
 use super::*;
 use crate::uid::derive_uid;
-use crate::{Brake, PeerDoc, Replicate};
+use crate::{PeerDoc, Replicate};
 use isthmus_link::includes;
 use proptest::prelude::*;
 use storage_model::version::{Origin, Version, VersionId, VersionKind};
@@ -50,14 +50,12 @@ fn rule(name: &str, peers: &[&str]) -> Rule {
         read_from_peers: false,
         is_bulk: false,
         commit_order: false,
-        brake: Brake { percent: 10, window_millis: 600_000, versions_min: 1000 },
         brake_release: 0,
         bandwidth: None,
         rpo_millis: None,
         deciding_site: None,
         synchronous: None,
         kms_key: None,
-        hold_recoverable_deletes: None,
         recovery_window: None,
         order_with_window: None,
         awaits_default_forward: false,

@@ -94,7 +94,7 @@ pub struct BucketClassSpec {
     #[schemars(length(max = 63), regex(pattern = r"^([a-z0-9.-]|\{namespace\})*$"))]
     pub bucket_name_prefix: String,
     /// Keeps the buckets out of every SiteReplication with a site that is not among the class's peers, makes retained buckets
-    /// private, and lets no bucket's conflict or recoverable mass delete hold up a failover. Default: false.
+    /// private, and lets no bucket's conflict hold up a failover. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strict: bool,
     /// The limits for each namespace.

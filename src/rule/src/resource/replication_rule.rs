@@ -1,5 +1,5 @@
 //! The ReplicationRule resource, which replicates one local bucket to one or more peers, or an external bucket into it.
-use super::shared::{Bytes, Duration, NameRef, Switch, conditions, off, on};
+use super::shared::{Bytes, Duration, NameRef, Switch, conditions, is_obsolete, off, on};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -88,40 +88,28 @@ impl Default for Replicate {
         }
     }
 }
-/// The thresholds at which deletes are held back until an operator releases them. Delete markers and permanent deletes
-/// count, but lifecycle expirations do not.
-#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
-#[serde(rename_all = "camelCase")]
+/// No effect; remove it.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
 pub struct Brake {
-    /// Percentage of the bucket's versions, or of its current objects, that must be deleted within the window to engage the brake. Default: 50.
-    #[serde(default = "brake_percent")]
-    #[schemars(range(min = 1, max = 100))]
+    /// No effect; remove it.
+    #[serde(skip_serializing_if = "is_obsolete")]
     pub percent: i32,
-    /// Period over which deletes are counted, from 1s to 24h. Default: 10m.
-    #[serde(default = "brake_window")]
-    #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('24h')").message("window must be between 1s and 24h"))]
+    /// No effect; remove it.
+    #[serde(skip_serializing_if = "is_obsolete")]
     pub window: Duration,
-    /// Minimum number of deletes within the window to engage the brake. Default: 10000.
-    #[serde(default = "brake_min")]
-    #[schemars(range(min = 1))]
+    /// No effect; remove it.
+    #[serde(skip_serializing_if = "is_obsolete")]
     pub min_versions: i64,
 }
-/// Deleting half of a bucket within minutes looks like an accident, while a routine cleanup rarely deletes that much.
-fn brake_percent() -> i32 {
-    50
-}
-fn brake_window() -> Duration {
-    Duration("10m".into())
-}
-/// In a small bucket a routine cleanup can easily delete half of the objects, and an operator can quickly undo a
-/// mistake.
-fn brake_min() -> i64 {
-    10_000
-}
 impl Default for Brake {
+    /// Returns the values that the CRDs of release 0.4.0 filled in.
     fn default() -> Self {
-        Self { percent: brake_percent(), window: brake_window(), min_versions: brake_min() }
+        Self { percent: 50, window: Duration("10m".into()), min_versions: 10_000 }
     }
+}
+fn is_zero(number: &i64) -> bool {
+    *number == 0
 }
 /// The site that decides conditional writes.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
@@ -290,14 +278,11 @@ pub struct ReplicationRuleSpec {
     /// every write that was acknowledged before it began, such as the data of a backup. Default: None.
     #[serde(default)]
     pub ordering: Ordering,
-    /// Thresholds at which mass deletes are held back until an operator releases them. Lifecycle expirations do not
-    /// count. No effect if replicate.deleteMarkers is Disabled.
-    #[serde(default)]
+    /// No effect; remove it.
+    #[serde(default, skip_serializing_if = "is_obsolete")]
     pub brake: Brake,
-    /// Increase this counter to replicate the deletes that the brake currently holds. It cannot decrease. Default: 0.
-    #[serde(default)]
-    #[schemars(range(min = 0))]
-    #[x_kube(validation = Rule::new("self >= oldSelf").message("brakeRelease cannot decrease"))]
+    /// No effect; remove it.
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub brake_release: i64,
     /// Maximum bytes per second that this rule sends to all peers together. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -323,9 +308,8 @@ pub struct ReplicationRuleSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 2048), regex(pattern = "^[!-~]+$"))]
     pub kms_key: Option<String>,
-    /// Whether the brake holds mass deletes even if the local bucket that the rule sends has a recovery window. Otherwise
-    /// they only raise an alert. Default: true if the brake's thresholds were changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// No effect; remove it.
+    #[serde(default, skip_serializing_if = "is_obsolete")]
     pub hold_recoverable_deletes: Option<bool>,
     /// How many days this site can restore whatever was overwritten, deleted or expired in the bucket, such as `30d`, or
     /// `inherit` for the window that the bucket already has. The rule then sends in commit order, and sends permanent
@@ -365,7 +349,8 @@ pub struct ReplicationRuleStatus {
     /// Number of versions that failed repeatedly and are no longer retried. Fix the cause, then run `isthmus rule retry`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parked_versions: Option<i64>,
-    /// The last value of spec.brakeRelease that was applied.
+    // The API server would refuse the whole status from a replicator of release 0.4.0 if the schema lacked this field.
+    /// Only release 0.4.0 and earlier set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub brake_released: Option<i64>,
     /// When the lag and backlog were measured.

@@ -25,6 +25,12 @@ pub(super) fn conditions(_: &mut SchemaGenerator) -> Schema {
     }))
 }
 
+/// Leaves a field that has no effect out of serialized resources, and its default out of the schema. Earlier releases saved
+/// its default, and a difference from that must not count as a new generation.
+pub(super) fn is_obsolete<T>(_: &T) -> bool {
+    true
+}
+
 /// A size in bytes or a rate in bytes per second, as a Kubernetes quantity string such as `100Mi`.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(inline, description = "")]

@@ -1,6 +1,6 @@
 //! The SiteReplication resource, which replicates present and future buckets, their settings and the accounts.
 use super::replication_rule::{Brake, Ordering, TransferClass};
-use super::shared::{Bytes, Duration, NameRef, Switch, conditions, off, on};
+use super::shared::{Bytes, Duration, NameRef, Switch, conditions, is_obsolete, off, on};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -96,12 +96,11 @@ pub struct Template {
     /// Default: CommitOrder for a bucket with a recovery window, unless the peer has an external store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordering: Option<Ordering>,
-    /// Thresholds at which a bucket's mass deletes are held back until an operator releases them.
-    #[serde(default)]
+    /// No effect; remove it.
+    #[serde(default, skip_serializing_if = "is_obsolete")]
     pub brake: Brake,
-    /// Whether the brake holds mass deletes even in a bucket with a recovery window. Otherwise they only raise an alert.
-    /// Default: true if the brake's thresholds were changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// No effect; remove it.
+    #[serde(default, skip_serializing_if = "is_obsolete")]
     pub hold_recoverable_deletes: Option<bool>,
     /// Maximum bytes per second for each bucket and peer. The Peer and the Site have limits for all buckets together.
     /// Default: no limit.

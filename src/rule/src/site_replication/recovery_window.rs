@@ -1,9 +1,8 @@
 //! The recovery windows of a site, from its SiteReplications, BucketClasses and rules. Pure.
 use super::SiteGroup;
 use crate::days::window_days;
-use crate::resource::replication_rule::Brake;
 use crate::resource::site_replication::{BucketOverrides, Buckets};
-use crate::{Resources, Rule, accept};
+use crate::{Resources, Rule};
 use isthmus_report::Kind;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -85,9 +84,4 @@ fn overrides(groups: &[SiteGroup]) -> BTreeMap<String, Overrides> {
 
 fn describe(kind: Kind, name: &str) -> String {
     format!("{} {name}", kind.word())
-}
-
-/// Whether a rule wants mass deletes held although they can be undone. `choice` is its `holdRecoverableDeletes`.
-pub fn asks_for_brake(rule: &Rule, choice: Option<bool>) -> bool {
-    choice.unwrap_or_else(|| accept::brake(&Brake::default()).ok() != Some(rule.brake))
 }

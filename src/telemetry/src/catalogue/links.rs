@@ -25,10 +25,8 @@ pub(super) const LINKS: Section = Section {
         Gauge link_clock_ahead_versions:
             "Versions with timestamps [ahead of the peer's clock](operations/troubleshooting.md#a-clock-is-wrong). They replicate \
              automatically once it catches up";
-        Gauge link_braked_versions: "Deletes held by the mass-delete brake";
         Gauge link_state [state]:
-            "1 for the link's current state: live, catching_up, peer_down, suspended, braked, stopped, blocked or \
-             standby";
+            "1 for the link's current state: live, catching_up, peer_down, suspended, stopped, blocked or standby";
         Gauge link_feed_state [state]:
             "1 for the current state of the link's change feed: `live`, `incomplete` (temporarily unavailable) or \
              `expired` (the cursor was lost, so every key is compared with the peer)";

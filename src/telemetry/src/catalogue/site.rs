@@ -15,7 +15,7 @@ pub(super) const SITE: Section = Section {
         Gauge unprotected_buckets, unprotected_bytes:
             "Number and size of the [buckets that no rule replicates](operations/monitoring.md#data-that-is-not-replicated). \
              Absent at a site without peers";
-        Gauge mass_delete_buckets: "Buckets with a recoverable mass delete in the last hour";
+        Gauge mass_delete_buckets: "Buckets with a mass delete in the last hour";
         Gauge unbounded_history_buckets: "Replicated buckets in which noncurrent versions never expire";
         Gauge peer_unrelayed_versions [peer]:
             "Versions of third sites that this site has, the peer lacks, and no site sends there. Absent if none is known";

@@ -81,7 +81,7 @@ fn colour(state: &str) -> Colour {
 
 /// The [`LINK_STATES`] from best to worst. Standby comes first, so that the state at a link's owner prevails.
 const STATES: [&str; LINK_STATES.len()] =
-    ["standby", "live", "catching_up", "suspended", "stopped", "peer_down", "braked", "blocked"];
+    ["standby", "live", "catching_up", "suspended", "stopped", "peer_down", "blocked"];
 
 /// Query for the worst state of each link or group of links, as its position in [`STATES`], counted from 1.
 fn states() -> String {
@@ -113,8 +113,8 @@ fn throughput_panels() -> Vec<Panel> {
         .asks("{{peer}}: {{result}}", link_rate("versions", "peer, result")),
         Panel::lines("Which kinds of changes are replicated?", Unit::VersionsPerSecond, "metrics.md")
             .advice(
-                "If there are more delete markers or permanent deletes than expected, run `isthmus rule suspend \
-                 RULE`, then review `isthmus rule backlog --deletes`.",
+                "If there are more delete markers or permanent deletes than expected, run `isthmus bucket \
+                 who-deleted BUCKET`.",
             )
             .asks("{{peer}}: {{op}}", link_rate("versions", "peer, op")),
         Panel::lines("What is the replication throughput?", Unit::BytesPerSecond, "guides/replication-rules.md")
@@ -201,11 +201,10 @@ fn failure_panels() -> Vec<Panel> {
             .worse_from(10.0, 1000.0),
         Panel::lines("How many versions are parked or held?", Unit::Versions, "IsthmusParked")
             .advice(
-                "For parked versions, fix the cause and run `isthmus rule retry --all`. For braked deletes, review \
-                 them and run `isthmus rule release`. For clock ahead, check time synchronization at the writing site.",
+                "For parked versions, fix the cause and run `isthmus rule retry --all`. For clock ahead, check time \
+                 synchronization at the writing site.",
             )
             .asks_worst("parked, {{reason}}: {{rule}} to {{peer}}", link_sum("parked_versions", "rule, peer, reason"))
-            .asks_worst("braked: {{rule}} to {{peer}}", link_sum("braked_versions", "rule, peer"))
             .asks_worst("clock ahead: {{rule}} to {{peer}}", link_sum("clock_ahead_versions", "rule, peer"))
             .bad_from(1.0),
         Panel::lines("Does exactly one process own each link?", Unit::Plain, "IsthmusLinkWithoutOwner")

@@ -50,12 +50,9 @@ fn verdicts() -> Vec<Panel> {
             )
             .asks("parked", format!("sum(isthmus_link_parked_versions{{{BUCKET}}})"))
             .bad_from(1.0),
-        Panel::number("How many deletes is the mass-delete brake holding?", Unit::Versions, "IsthmusBrakeEngaged")
-            .advice(
-                "Review them with `isthmus rule backlog --deletes`. If they were intended, run `isthmus rule release \
-                 RULE`; otherwise restore the objects first.",
-            )
-            .asks("deletes", format!("sum(isthmus_link_braked_versions{{{BUCKET}}})"))
+        Panel::number("How many buckets had a mass delete in the last hour?", Unit::Plain, "IsthmusMassDelete")
+            .advice("Run `isthmus status` to see the buckets. If the deletes were a mistake, restore them.")
+            .asks("buckets", "sum(isthmus_mass_delete_buckets)")
             .bad_from(1.0),
         Panel::number("How many conflicts occurred in the last 24 h?", Unit::Versions, "guides/consistent-replicas.md")
             .advice(

@@ -52,12 +52,12 @@ fn the_released_names_are_served() {
 
 #[tokio::test]
 async fn a_request_is_its_argument_and_a_reply_is_its_value() {
-    let store = Recorder { reply: Some(r#"{"brake": "engaged"}"#), ..Recorder::default() };
+    let store = Recorder { reply: Some(r#"{"hold": "engaged"}"#), ..Recorder::default() };
 
-    let found = store.holds(holds::Request::Get { name: "brake".into() }).await.unwrap();
+    let found = store.holds(holds::Request::Get { name: "hold".into() }).await.unwrap();
 
-    assert_eq!(found, Some(Holds::from([("brake".into(), "engaged".into())])));
-    assert_eq!(*store.requests.lock().unwrap(), [("holds".to_owned(), r#"{"get":{"name":"brake"}}"#.to_owned())]);
+    assert_eq!(found, Some(Holds::from([("hold".into(), "engaged".into())])));
+    assert_eq!(*store.requests.lock().unwrap(), [("holds".to_owned(), r#"{"get":{"name":"hold"}}"#.to_owned())]);
 }
 
 #[tokio::test]

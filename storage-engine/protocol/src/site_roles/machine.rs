@@ -434,9 +434,9 @@ mod tests {
 
     #[test]
     fn a_remedy_has_its_released_text() {
-        let at_peer = "manual action is needed at fra, where it is braked";
+        let at_peer = "manual action is needed at fra, where it is suspended";
         for (remedy, text) in [
-            (Remedy::manual_action("it is braked"), "manual action is needed: it is braked"),
+            (Remedy::manual_action("it is suspended"), "manual action is needed: it is suspended"),
             (Remedy::ManualAction(at_peer.into()), at_peer),
             (Remedy::Waiting("at fra, it has a backlog".into()), "at fra, it has a backlog"),
         ] {

@@ -87,7 +87,7 @@ impl World {
     pub fn check_bounds(&self, run: Run) -> Result<(), String> {
         let Some(running) = self.runs.get(&run) else { return Ok(()) };
         let shown = running.link.shown(self.local(run.site));
-        let others = shown.retry_versions + shown.parked_versions + shown.braked_versions + shown.existing_versions;
+        let others = shown.retry_versions + shown.parked_versions + shown.existing_versions;
         let live = shown.pending_versions.saturating_sub(others);
         let most = self.options.window_versions as u64 * INTAKE_WINDOWS + BATCH;
         if live > most {

@@ -64,7 +64,6 @@ impl World {
             Op::RestoreJournal { site } => return self.restore_journal(site),
             Op::Recreate { site } => return self.recreate(site),
             Op::Depose { site } => self.depose(site),
-            Op::Release { site } => return self.release(site),
         }
         Ok(())
     }
@@ -236,18 +235,6 @@ impl World {
         let here = &mut self.sites[site];
         (here.journal, here.seen, here.has_lost_journal) = (backup.journal, backup.seen, true);
         self.at(self.now + 1_000, Scheduled::Restart { site });
-        Ok(())
-    }
-
-    /// An administrator releases the deletes that brakes hold.
-    pub fn release(&mut self, site: usize) -> Result<(), String> {
-        for peer in self.options.peers_of(site) {
-            let Some(run) = self.run_of(site, peer) else { continue };
-            if self.running(run).link.shown(0).braked_since.is_some() {
-                self.faults.fire(Fault::Braked);
-                self.step(run, Event::Release)?;
-            }
-        }
         Ok(())
     }
 }

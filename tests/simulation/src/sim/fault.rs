@@ -69,8 +69,6 @@ pub enum Fault {
     JournalRestored,
     /// The journal refused a record from a former owner.
     RecordFenced,
-    /// Mass deletes were held back until they were released.
-    Braked,
     /// A version was parked for a person.
     Parked,
     /// A pass read existing versions.
@@ -85,7 +83,7 @@ pub enum Fault {
 
 impl Fault {
     /// All of them, in order.
-    pub const ALL: [Fault; 38] = [
+    pub const ALL: [Fault; 37] = [
         Fault::Partition,
         Fault::OneWayPartition,
         Fault::Clogged,
@@ -118,7 +116,6 @@ impl Fault {
         Fault::Deposed,
         Fault::JournalRestored,
         Fault::RecordFenced,
-        Fault::Braked,
         Fault::Parked,
         Fault::Existing,
         Fault::Compared,

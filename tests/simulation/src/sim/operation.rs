@@ -96,9 +96,6 @@ pub enum Op {
     Depose {
         site: usize,
     },
-    Release {
-        site: usize,
-    },
 }
 
 /// All operations of a run, in order.
@@ -151,7 +148,6 @@ pub fn plan(options: &Options) -> Vec<Operation> {
     add_some(o.expiries, Box::new(move |d| Op::Expire { site: site(d) }));
     add_some(o.deposals, Box::new(move |d| Op::Depose { site: site(d) }));
     add_some(o.mass_deletes, Box::new(move |d| Op::MassDelete { site: site(d), rng: d.bits() }));
-    add_some(o.mass_deletes, Box::new(move |d| Op::Release { site: site(d) }));
     for _ in 0..o.restores {
         let (backup, back) = (d.range(0, end), d.range(0, end));
         let site = site(&mut d);

@@ -1,7 +1,7 @@
 //! All parameters of a run, generated from its seed. The same options and operations give the same run.
 use super::Bug;
 use super::rng::Rng;
-use isthmus_link::BrakeThresholds;
+use isthmus_link::MassDeletePolicy;
 
 /// Which site sends to which.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub struct Options {
     /// Bytes a second of all links of a site together.
     pub site_bandwidth: Option<u64>,
     pub commit_order: bool,
-    pub brake: Option<BrakeThresholds>,
+    pub delete_policy: Option<MassDeletePolicy>,
     /// This site is cut off for weeks after the fault phase.
     pub away: Option<usize>,
     pub bug: Option<Bug>,
@@ -133,10 +133,11 @@ impl Options {
             bandwidth: d.chance(200).then(|| d.range(20_000, 500_000)),
             site_bandwidth: d.chance(200).then(|| d.range(40_000, 500_000)),
             commit_order: d.chance(150),
-            brake: d.chance(250).then(|| BrakeThresholds {
-                percent: d.range(5, 50) as u32,
+            delete_policy: d.chance(250).then(|| MassDeletePolicy {
+                percent: d.range(5, 50),
                 window_millis: d.range(10_000, 600_000),
-                versions_min: d.range(3, 20),
+                deletes_min: d.range(3, 20),
+                stops: false,
             }),
             away: d.chance(100).then(|| d.range(0, sites as u64) as usize),
             null_writes: if d.chance(400) { d.range(5, 40) } else { 0 },

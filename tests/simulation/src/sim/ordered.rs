@@ -8,8 +8,8 @@ use anyhow::{Result, bail, ensure};
 use isthmus_backend::{Applied, Cursor};
 use isthmus_link::order::Mode;
 use isthmus_link::{
-    Action, BrakeThresholds, Change, Checkpoint, Event, Failure, Machine, Options, Outcome, PushId, Reason, Record,
-    RetryRequest, Row, Settings, Why, fixture, planted,
+    Action, Change, Checkpoint, Event, Failure, Machine, Options, Outcome, PushId, Reason, Record, RetryRequest, Row,
+    Settings, Why, fixture, planted,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -159,11 +159,6 @@ impl World {
                 forward_all: true,
                 commit_order: true,
                 window_versions: rng.range(1, 16) as usize,
-                brake: rng.chance(300).then_some(BrakeThresholds {
-                    percent: 5,
-                    window_millis: 600_000,
-                    versions_min: 4,
-                }),
                 ..fixture::settings()
             };
             let link = Machine::new(settings.clone(), None, Vec::new(), Options::seeded(seed));
@@ -199,8 +194,7 @@ impl World {
             0..4 if self.is_faulty => (0..self.pick(8)).for_each(|_| self.write()),
             4..8 if self.is_faulty => self.disturb(edge),
             8 => self.step(edge, Event::Retry(RetryRequest::default())),
-            9 if !self.is_faulty || self.rng.chance(300) => self.step(edge, Event::Release),
-            10..30 => self.read(edge),
+            9..30 => self.read(edge),
             30..45 => return self.publish(edge),
             45..50 => return self.check(self.edges[edge].to),
             _ if self.messages.is_empty() => self.step(edge, Event::Tick),
@@ -291,9 +285,6 @@ impl World {
                     sent.push(Message::Put(id, present(&key, version_id), None))
                 }
                 Action::Record { seq, record } => sent.push(Message::Record(seq, record)),
-                Action::Count { .. } => {
-                    sent.push(Message::Event(Event::Counted { versions: source.feed.len() as u64, objects: None }))
-                }
                 Action::Intake(is_reading) => edge.is_reading = is_reading,
                 Action::Rewind(cursor) => edge.read_to = position(cursor),
                 Action::Poll(poll) => sent.push(Message::Poll(poll)),

@@ -151,7 +151,7 @@ impl World {
             settings.clone(),
             (!is_new).then(|| journaled.checkpoint.clone()),
             rows,
-            Options::seeded(seed),
+            Options { seed, mass_deletes: self.options.delete_policy },
         );
         let running = Running {
             link,
@@ -233,13 +233,10 @@ impl World {
             }
             Action::Existing(survey) => self.survey(run, survey),
             Action::Count { .. } => self.soon(100, Scheduled::Counted { run }),
-            Action::Done { .. } | Action::OrderLeft | Action::Stop => {}
-            Action::Published { .. }
-            | Action::Poll(_)
-            | Action::Skipped { .. }
-            | Action::SendDeletes { .. }
-            | Action::PostponeDeletes
-            | Action::MassDeletePassed => return Err(format!("no event of this simulation asks for {action:?}")),
+            Action::Done { .. } | Action::MassDelete { .. } | Action::OrderLeft | Action::Stop => {}
+            Action::Published { .. } | Action::Poll(_) | Action::Skipped { .. } => {
+                return Err(format!("no event of this simulation asks for {action:?}"));
+            }
         }
         Ok(())
     }
@@ -309,8 +306,6 @@ impl World {
             bandwidth: self.options.bandwidth,
             window_versions: self.options.window_versions,
             window_bytes: self.options.window_bytes,
-            brake: self.options.brake,
-            brake_release: 0,
             suspend: altered.suspended > 0,
         }
     }

@@ -30,7 +30,7 @@ const HEAL_MS: u64 = 15 * 60_000;
 const PARK_MS: u64 = 4 * 5 * 60_000;
 /// After everything has settled, nothing may happen for this long.
 const QUIET_MS: u64 = 60_000;
-/// How often an administrator retries parked versions and releases braked deletes during healing.
+/// How often an administrator retries parked versions during healing.
 const PERSON_MS: u64 = 30_000;
 /// The error of a row whose version the site's store has lost.
 pub const NOT_HELD: &str = "the own store does not hold it";
@@ -362,7 +362,7 @@ impl World {
         })
     }
 
-    /// Repairs everything that was broken. From now on an administrator also releases what links hold back.
+    /// Repairs everything that was broken. From now on an administrator also retries what links have parked.
     fn heal(&mut self) -> Result<(), String> {
         self.is_healing = true;
         self.parted.clear();
@@ -477,7 +477,6 @@ impl World {
             Scheduled::Sight { site } => self.check_peers_of(site),
             Scheduled::Person { site } => {
                 self.at(self.now + PERSON_MS, Scheduled::Person { site });
-                self.release(site)?;
                 self.unpark(site)?;
             }
             Scheduled::Lapse { run } => drop(self.runs.remove(&run)),

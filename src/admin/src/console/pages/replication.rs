@@ -69,13 +69,9 @@ pub async fn attention(visit: &Visit<'_>) -> Result<Reply> {
     };
     let links = &report.links;
     // The limits apply to each link, so many links with entries fill the page with one entry each.
-    let limit = |entries: fn(&LinkReport) -> u64| {
-        let is_many = links.iter().filter(|link| entries(link) > 0).count() >= ROWS_MAX;
-        if is_many { 1 } else { ROWS_MAX }
-    };
-    let (failed, deletes, conflicts) = tokio::join!(
-        first_rows(visit, api::LIST_FAILED_VERSIONS, limit(|link| link.retry_versions + link.parked_versions)),
-        first_rows(visit, api::LIST_HELD_DELETES, limit(|link| link.braked_versions)),
+    let is_many = links.iter().filter(|link| link.retry_versions + link.parked_versions > 0).count() >= ROWS_MAX;
+    let (failed, conflicts) = tokio::join!(
+        first_rows(visit, api::LIST_FAILED_VERSIONS, if is_many { 1 } else { ROWS_MAX }),
         first_rows(visit, api::LIST_CONFLICTS, ROWS_MAX),
     );
     // An unreachable peer is named once, and not for each of its links.
@@ -88,10 +84,9 @@ pub async fn attention(visit: &Visit<'_>) -> Result<Reply> {
         matches!(link.state(), LinkState::Standby | LinkState::Blocked | LinkState::Stopped | LinkState::Starting)
     });
     let left_out: BTreeSet<&String> = left_out.map(|link| &link.rule).collect();
-    let braked: Vec<&LinkReport> = links.iter().filter(|link| link.braked_versions > 0).take(ROWS_MAX).collect();
     let values = json!({
-        "failed": failed?, "deletes": section(deletes), "conflicts": section(conflicts), "limit": ROWS_MAX,
-        "status_error": status_error, "failing": failing, "causes": causes, "braked": braked,
+        "failed": failed?, "conflicts": section(conflicts), "limit": ROWS_MAX,
+        "status_error": status_error, "failing": failing, "causes": causes,
         "unreachable": unreachable_peers(&report.peers),
         "left_out": some_of(&Vec::from_iter(left_out), ", "), "refresh_seconds": refresh_seconds(links.len()),
     });
@@ -130,10 +125,4 @@ pub async fn skip(visit: &Visit<'_>) -> Result<Reply> {
     let query = ["rule", "peer", "key", "version"].map(|name| (name, visit.params.text(name)));
     let report = visit.client.call(api::SKIP_VERSIONS, &query).await?;
     Ok(Reply::done("/replication", format!("Skipped {}.", count(report.versions, "version"))))
-}
-
-pub async fn release(visit: &Visit<'_>) -> Result<Reply> {
-    let query = [("rule", visit.params.required("rule")?)];
-    let report = visit.client.call(api::RELEASE_DELETES, &query).await?;
-    Ok(Reply::done("/attention", format!("Released {}.", count(report.deletes, "delete"))))
 }

@@ -1,7 +1,7 @@
 //! The state of one bucket's replication with one peer, at one site: the bucket, the grant, the rules and their links. Pure.
 use super::terms::ReplicationTerms;
 use isthmus_report::LinkReport;
-use isthmus_report::LinkState::{Blocked, Braked, Live, PeerDown, Suspended};
+use isthmus_report::LinkState::{Blocked, Live, PeerDown, Suspended};
 use isthmus_report::state::State;
 use isthmus_report::verdict::{Remedy, awaits_operator};
 use isthmus_report::{ConditionReport, ReasonCode};
@@ -189,7 +189,7 @@ fn link_state(link: &LinkReport) -> LinkState {
         LinkState::Blocked(Remedy::Waiting(why.into()))
     } else if let Some(why) = awaits_operator(link) {
         LinkState::Blocked(Remedy::manual_action(&why))
-    } else if matches!(link.state(), PeerDown | Suspended | Blocked | Braked) {
+    } else if matches!(link.state(), PeerDown | Suspended | Blocked) {
         let state = if link.state() == PeerDown { State::Unreachable } else { State::Blocked };
         LinkState::Blocked(Remedy::Waiting(format!("the link is {state}: isthmus peer explain {}", link.peer)))
     } else if link.state() == Live && link.backlog_versions == Some(0) && link.existing_unread == Some(0) {

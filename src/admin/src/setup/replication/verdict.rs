@@ -295,11 +295,11 @@ mod tests {
 
     #[test]
     fn an_obstacle_keeps_its_remedy_at_either_site() {
-        let braked = "manual action is needed: the link of logs to ams is braked";
+        let suspended = "manual action is needed: the link of logs to ams is suspended";
         let mut held = complete();
-        held.rules[0].link = serde_json::from_value(serde_json::json!({ "blocked": braked })).unwrap();
+        held.rules[0].link = serde_json::from_value(serde_json::json!({ "blocked": suspended })).unwrap();
         let verdict = |here, there| read(here, Remote::Shared(Box::new(there))).verdict(&both_ways(), SINCE);
-        assert_eq!(verdict(held.clone(), complete()), Verdict::NeedsAction(braked.into()));
-        assert_eq!(verdict(complete(), held), Verdict::NeedsAction(format!("at ams, {braked}")));
+        assert_eq!(verdict(held.clone(), complete()), Verdict::NeedsAction(suspended.into()));
+        assert_eq!(verdict(complete(), held), Verdict::NeedsAction(format!("at ams, {suspended}")));
     }
 }

@@ -157,7 +157,7 @@ fn manager(resource: &StoredResource) -> Option<String> {
 /// Returns the field with which a user has chosen against what a window gives a rule.
 fn choice_in(spec: &Json) -> Option<&'static str> {
     // An API server spells out every default. There, only a rule that has permanent deletes can have lost an order on purpose.
-    let has_defaults = spec["brakeRelease"].is_number();
+    let has_defaults = spec["priority"].is_number() && spec["transferClass"].is_string();
     let deletes = &spec["replicate"]["versionDeletes"];
     let choices = [
         (spec["replicate"]["deleteMarkers"] == "Disabled", "deleteMarkers: Disabled"),
@@ -197,7 +197,9 @@ mod tests {
 
     #[test]
     fn a_rule_and_a_grant_that_isthmus_wrote_use_the_window_also_with_the_defaults_of_an_api_server() {
-        let defaults = json!({"ordering": "None", "brakeRelease": 0, "replicate": {"versionDeletes": "Disabled"}});
+        let defaults = json!({
+            "ordering": "None", "priority": 0, "transferClass": "Interactive", "replicate": {"versionDeletes": "Disabled"},
+        });
         let of_grant = json!({"deletes": "Enabled", "versionDeletes": "Disabled", "documents": "Disabled"});
         for adoption in [plan(json!({}), None, json!({})), plan(defaults, None, of_grant)] {
             assert_eq!(adoption.rules, ["rule"]);

@@ -17,7 +17,7 @@ const CONSEQUENCES: [&str; 6] = [
     "Objects of any pool that were moved to a tier may become unreadable, if it had the record of their place there.",
     "Where it had a key's newest version or delete marker, an older version reappears. Peers may bring deleted versions back.",
     "Buckets, their settings and accounts come from copies in the other pools, which may lack the last seconds of changes.",
-    "Events that were not delivered yet are lost. On several nodes, suspensions and an engaged brake may be lost too.",
+    "Events that were not delivered yet are lost. On several nodes, suspensions may be lost too.",
     "This cannot be undone, even if its drives return.",
 ];
 

@@ -112,7 +112,7 @@ fn hash_link(link: &LinkReport, hasher: &mut DefaultHasher) {
     (&link.peer, &link.state, &link.last_error, &link.blocked_reason, link.suspended.is_some()).hash(hasher);
     (link.oldest_pending, link.lag_seconds.map(f64::to_bits), link.rpo_seconds.map(f64::to_bits)).hash(hasher);
     (link.backlog_versions, link.backlog_bytes, link.existing_versions, link.existing_unread).hash(hasher);
-    (link.retry_versions, link.parked_versions, link.clock_ahead_versions, link.braked_since).hash(hasher);
+    (link.retry_versions, link.parked_versions, link.clock_ahead_versions).hash(hasher);
     (link.compares, link.feed_stalls, link.is_held(), link.is_of_remade_bucket(), link.refills_peer()).hash(hasher);
     link.is_bucket_missing_at_peer.hash(hasher);
     for condition in &link.conditions {

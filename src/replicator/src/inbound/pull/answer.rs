@@ -52,7 +52,7 @@ fn sent(site: &Site, peer: &str, destination: Option<&str>) -> Vec<Sending> {
             delete_markers: rule.replicate.delete_markers,
             version_deletes: rule.replicate.version_deletes,
             relays: rule.forward_all,
-            is_held: link.as_ref().is_some_and(|link| link.suspended.is_some() || link.braked_since.is_some()),
+            is_held: link.as_ref().is_some_and(|link| link.suspended.is_some()),
             since: link.and_then(|link| link.copies_since),
         })
     };

@@ -164,7 +164,7 @@ fn is_refused(link: &LinkReport) -> bool {
 
 /// Counts the versions that do not arrive until an operator acts.
 fn waiting_for_operator(link: &LinkReport) -> u64 {
-    link.parked_versions + link.braked_versions + if is_refused(link) { link.retry_versions } else { 0 }
+    link.parked_versions + if is_refused(link) { link.retry_versions } else { 0 }
 }
 
 fn cause(link: &LinkReport, until: Option<u64>, reported: Option<u64>) -> Cause {
@@ -175,7 +175,6 @@ fn cause(link: &LinkReport, until: Option<u64>, reported: Option<u64>) -> Cause 
         () if is_stopped(link) => Cause::Stopped,
         () if until.is_none() => Cause::Unknown,
         () if Code::VersionsParked.affects(link) => Cause::Parked,
-        () if Code::MassDelete.affects(link) => Cause::Braked,
         () if Code::PeerDown.affects(link) => Cause::Disconnected,
         () if Code::Late.affects(link) => Cause::Late,
         () if link.existing_versions != Some(0) => Cause::Backfill,

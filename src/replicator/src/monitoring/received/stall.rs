@@ -35,7 +35,7 @@ impl Stall {
         let behind = table.buckets.iter().filter_map(|(name, entry)| Some((name, entry.behind?.1)));
         let stalled = Vec::from_iter(behind.filter(|(_, cause)| !cause.is_ordinary()));
         let grace_of = |cause: Cause| match cause {
-            Cause::Stopped | Cause::Parked | Cause::Braked | Cause::Conflict => Duration::ZERO,
+            Cause::Stopped | Cause::Parked | Cause::Conflict => Duration::ZERO,
             _ => GRACE,
         };
         let grace = stalled.iter().map(|(_, cause)| grace_of(*cause)).min()?;

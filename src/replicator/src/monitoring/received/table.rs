@@ -18,8 +18,9 @@ storage_core::word_enum! {
         Pending = "is pending",
         Disconnected = "has a disconnected link",
         Late = "has a backlog that exceeds its lag objective",
-        Braked = "has deletes that the brake holds",
         Parked = "has parked versions",
+        /// Release 0.4.0 has another name for a link that has stopped for a mass delete.
+        #[serde(alias = "Braked")]
         Stopped = "has a suspended or blocked link",
         /// The destination has lost the bucket, or some of its versions.
         Lost = "is missing or incomplete here",

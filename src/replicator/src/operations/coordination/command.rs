@@ -134,7 +134,7 @@ impl Coordination {
     fn hazards(&self, link: &OptionLink) -> Hazards {
         let rule = &link.view.rule;
         let role = self.roles().into_iter().find(|it| it.bucket == rule.bucket && it.prefix == rule.filter.prefix);
-        let is_stuck = self.links.report(&link.name).is_some_and(|it| it.parked_versions + it.braked_versions > 0);
+        let is_stuck = self.links.report(&link.name).is_some_and(|it| it.parked_versions > 0);
         let is_blocked = self.links.watch(&link.name).is_some_and(|it| it.conditions.borrow().iter().any(|c| c.holds));
         Hazards {
             has_lost_data: self.refill.open_loss().is_some(),

@@ -76,7 +76,7 @@ impl Coordination {
             barriers.passed = passed.map(|(barrier, _)| barrier).or(barriers.passed);
         }
         let has_answered = self.answered.lock().get(&link.name).is_some_and(|at| at.elapsed() < ANSWER_VALID);
-        let is_up = is_connected && !route.held.borrow().all && (has_answered || !link.has_deciding_site());
+        let is_up = is_connected && !*route.is_held.borrow() && (has_answered || !link.has_deciding_site());
         let lag_millis = report.lag_seconds.map(|seconds| (seconds * 1000.0) as u64);
         Some(LinkState { destination: link.destination.clone(), is_up, lag_millis, passed: barriers.passed })
     }

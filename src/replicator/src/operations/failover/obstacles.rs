@@ -317,8 +317,7 @@ pub(super) fn backlog(links: &[LinkReport], buckets: &Patterns, peer: &str, must
 /// Returns what slows clients down, if they write faster than the links to `peers` send. Those would never catch up otherwise.
 pub(super) fn throttle(group: &str, links: &[LinkReport], buckets: &Patterns, peers: &[String]) -> Vec<Amendment> {
     let selected = links.iter().filter(|it| peers.contains(&it.peer) && !it.is_import && buckets.contains(&it.bucket));
-    let moving =
-        selected.filter(|it| it.is_running() && !Code::VersionsParked.affects(it) && !Code::MassDelete.affects(it));
+    let moving = selected.filter(|it| it.is_running() && !Code::VersionsParked.affects(it));
     let lagging = moving.filter(|link| link.lag_seconds >= Some(LAG_MAX_SECONDS));
     let Some(lag) = lagging.clone().filter_map(|link| link.lag_seconds).reduce(f64::max) else { return Vec::new() };
     let hold = Amendment::Hold { group: group.into(), buckets: lagging.map(|link| link.bucket.clone()).collect() };

@@ -164,10 +164,7 @@ impl Site {
             if is_confirmed {
                 continue;
             }
-            reasons.push(match to_peer.iter().find(|link| link.braked_since.is_some()) {
-                Some(link) => format!("the brake holds deletes for {peer}; run: isthmus rule release {}", link.rule),
-                None => format!("{peer} has not confirmed the new versions yet; to see why, run: isthmus status"),
-            });
+            reasons.push(format!("{peer} has not confirmed the new versions yet; to see why, run: isthmus status"));
         }
         reasons
     }

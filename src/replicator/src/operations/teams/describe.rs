@@ -189,7 +189,7 @@ impl<'a> Peers<'a> {
                 Some((Code::LagUnknown.word(), "the lag is not known".into()))
             } else if Code::Late.affects(link) {
                 Some((Code::Late.word(), format!("the lag exceeds {}", seconds(link.objective_seconds()))))
-            } else if !link.is_running() || Code::VersionsParked.affects(link) || Code::MassDelete.affects(link) {
+            } else if !link.is_running() || Code::VersionsParked.affects(link) {
                 Some(("Held", format!("the rule {} does not send all changes; see isthmus status", link.rule)))
             } else {
                 None

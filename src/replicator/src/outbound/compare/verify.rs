@@ -331,7 +331,7 @@ impl Comparison {
     /// Returns why the link sends nothing at present, with advice. Returns `None` if it is sending, or this process
     /// does not own it.
     fn hold_reason(&self) -> Option<String> {
-        if !self.watch.route.borrow().as_ref()?.held.borrow().all {
+        if !*self.watch.route.borrow().as_ref()?.is_held.borrow() {
             return None;
         }
         let condition =

@@ -244,7 +244,7 @@ impl RunningLink<'_> {
                 self.measures.request();
                 self.refresh_settings()
             }
-            Some(Command::Ask(question)) => question.respond(&self.link, self.clock.now_millis()),
+            Some(Command::Ask(question)) => question.respond(&self.link),
             Some(Command::Drain) => self.start_draining(Ended::Drained),
             Some(Command::Remove) => self.start_draining(Ended::Removed),
             None => {

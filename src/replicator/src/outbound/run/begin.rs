@@ -1,13 +1,13 @@
 //! Chooses a link's starting position: its checkpoint in the journal or, if there is none, the position saved in the
 //! store. The position is made durable before the first read, so a restart neither repeats nor skips changes.
-use super::{consumer_name, recreated, saved_brake};
+use super::{consumer_name, old_brake, recreated};
 use crate::outbound::refill::Refill;
 use crate::outbound::resources::SiteResources;
 use crate::state::handovers;
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, Cursor, Interest};
 use isthmus_journal::{self as journal, LinkId};
-use isthmus_link::{BrakeState, Checkpoint, ExistingPass, ROWS_MAX, Reach, Record, Row, Since};
+use isthmus_link::{Checkpoint, DeleteHold, ExistingPass, ROWS_MAX, Reach, Record, Row, Since};
 use isthmus_report::ReasonCode;
 use isthmus_rule::FarDoc;
 use isthmus_rule::plan::LinkView;
@@ -32,6 +32,8 @@ pub(super) enum Blocked {
     Unversioned(String),
     #[error("the suspensions have not been read from the store and the journal yet; see isthmus status --workers")]
     SuspensionsUnknown,
+    #[error("cannot suspend the link after a mass delete: {0:#}")]
+    NotSuspended(anyhow::Error),
     #[error("store: {0}")]
     Store(#[from] store::Error),
     #[error(transparent)]
@@ -44,7 +46,7 @@ impl Blocked {
         match self {
             Blocked::MissingBucket(_) | Blocked::MissingImportBucket(_) => Some(ReasonCode::BucketNotFound),
             Blocked::Unversioned(_) => Some(ReasonCode::VersioningDisabled),
-            Blocked::SuspensionsUnknown | Blocked::Store(_) | Blocked::Journal(_) => None,
+            Blocked::SuspensionsUnknown | Blocked::NotSuspended(_) | Blocked::Store(_) | Blocked::Journal(_) => None,
         }
     }
 }
@@ -56,8 +58,8 @@ pub(super) struct Loaded {
     pub rows: Vec<Row>,
     /// Whether the journal had no record of the link.
     pub is_new: bool,
-    /// The store's copy of the link's brake.
-    pub saved_brake: Option<BrakeState>,
+    /// Whether the store has a copy of the link's brake from an earlier release.
+    pub has_old_brake: bool,
 }
 
 /// Loads a link's position and failed versions from the journal. From then on, the store retains the changes that the link
@@ -86,10 +88,9 @@ pub(super) async fn load(
 
     let former_buckets = recreated::former(&known, id);
     let is_new = checkpoint.is_none();
-    let saved_brake = saved_brake::load(&*shared.store, id).await?;
-    // A new link releases the deletes that predate it, but one that has lost its journal must count those that it has not sent.
-    let unreleased = BrakeState { release: view.rule.brake_release, ..BrakeState::default() };
-    let assumed_brake = (is_new && floor.is_some()).then_some(unreleased);
+    let in_store = old_brake::load(&*shared.store, id).await?;
+    // A new link ignores the deletes that predate it, but one that has lost its journal must count those that it has not sent.
+    let assumed_hold = (is_new && floor.is_some()).then(DeleteHold::default);
 
     if is_new {
         let has_former = !former_buckets.is_empty();
@@ -107,11 +108,11 @@ pub(super) async fn load(
 
     recreated::retire(shared, bucket, former_buckets).await;
 
-    let in_journal = checkpoint.as_ref().and_then(|checkpoint| checkpoint.brake);
-    if let Some(brake) = saved_brake::latest(in_journal, saved_brake).or(assumed_brake) {
-        checkpoint.get_or_insert_default().brake = Some(brake);
+    let in_journal = checkpoint.as_ref().and_then(|checkpoint| checkpoint.delete_hold);
+    if let Some(hold) = old_brake::latest(in_journal, in_store).or(assumed_hold) {
+        checkpoint.get_or_insert_default().delete_hold = Some(hold);
     }
-    Ok(Loaded { checkpoint, rows, is_new, saved_brake })
+    Ok(Loaded { checkpoint, rows, is_new, has_old_brake: in_store.is_some() })
 }
 
 /// Adds the backlogs that a link takes over from other rules to its position.
@@ -168,7 +169,7 @@ pub(super) async fn load_import(
     // An import has one link, so the rule's others belong to an earlier bucket, source or direction.
     let known = shared.journal.links(Some(&id.rule)).await?.into_iter().map(|(other, _)| other);
     recreated::retire(shared, bucket, known.filter(|other| other != id).collect()).await;
-    Ok(Loaded { is_new: checkpoint.is_none(), checkpoint, rows, saved_brake: None })
+    Ok(Loaded { is_new: checkpoint.is_none(), checkpoint, rows, has_old_brake: false })
 }
 
 /// Returns the starting checkpoint of a link whose former bucket was lost with its store: the beginning of the new change feed,
@@ -252,5 +253,5 @@ async fn position_without_checkpoint(
 
     // Until a backfill or comparison has ended, nothing before the cursor is known to be replicated.
     let floor = reach.existing.is_none().then(|| cursor.clone());
-    Ok(Some(Checkpoint { cursor: Some(cursor), floor, committed_through, reach: Some(reach), brake: None }))
+    Ok(Some(Checkpoint { cursor: Some(cursor), floor, committed_through, reach: Some(reach), delete_hold: None }))
 }

@@ -1,10 +1,10 @@
-//! Counts a bucket's versions and current objects for the mass-delete brake.
+//! Counts a bucket's versions and current objects, to tell a mass delete from a cleanup.
 use isthmus_backend::source::Source;
 use isthmus_backend::{Error, Interest};
 use storage_model::version::{Version, VersionKind};
 
 const PAGE_KEYS: usize = 1_000;
-/// Deletes wait for the count, so it reads at most this many records for each object that it looks for.
+/// A link may wait for the count, so it reads at most this many records for each object that it looks for.
 const RECORDS_PER_OBJECT_MAX: u64 = 50;
 /// A bucket with fewer records is always read as far as necessary.
 const RECORDS_MIN: u64 = 1_000_000;

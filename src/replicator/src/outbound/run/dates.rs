@@ -29,7 +29,7 @@ impl Dates {
         if std::mem::take(&mut self.latest) > now + SKEW_MAX_MILLIS || was_set_back {
             self.doubted_until_done = Some(done + pending);
         }
-        let is_in_order = report.retry_versions + report.parked_versions + report.braked_versions == 0;
+        let is_in_order = report.retry_versions + report.parked_versions == 0;
         self.doubted_until_done.take_if(|until| pending == 0 || is_in_order && done >= *until);
         if self.doubted_until_done.is_some() {
             report.lag_seconds = None;

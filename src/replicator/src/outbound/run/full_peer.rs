@@ -57,7 +57,7 @@ impl RunningLink<'_> {
         }
         let is_full = self.link.blocking_error().and_then(Blockage::of_error) == Some(Blockage::PeerFull);
         let is_connected_to_site = matches!(*self.far_end.borrow(), Some(FarEnd::Site(_)));
-        if !is_full || !is_connected_to_site || self.link.held().deletes {
+        if !is_full || !is_connected_to_site {
             return;
         }
 
@@ -74,7 +74,10 @@ impl RunningLink<'_> {
         self.order.search.is_busy = false;
         match input {
             Input::Read(None) => Event::Tick,
-            Input::Read(Some(Ok(page))) => self.propose_deletes(page),
+            Input::Read(Some(Ok(page))) => {
+                self.send_deletes(page);
+                Event::Tick
+            }
             // The position may have expired. The link reports a feed that fails.
             Input::Read(Some(Err(_))) => {
                 self.order.search = Search { pause: PAUSE, ..Search::default() };
@@ -90,28 +93,25 @@ impl RunningLink<'_> {
         }
     }
 
-    /// Asks the state machine about the deletes of a page that would free space, because its brake may hold them.
-    fn propose_deletes(&mut self, page: FeedBatch) -> Event {
-        let mut deletes = changes(page.events);
+    /// Makes the search read the same page again after a pause.
+    fn postpone_deletes(&mut self) {
+        self.order.search.pause = PAUSE;
+    }
+
+    /// Sends the deletes of a page that would free space.
+    fn send_deletes(&mut self, FeedBatch { events, cursor: next, .. }: FeedBatch) {
+        let mut deletes = changes(events);
         deletes.retain(|it| {
             it.version.purged().is_some_and(|purge| !purge.removes_marker()) && self.link.includes(&it.version)
         });
         if deletes.is_empty() {
-            self.order.search.cursor = Some(page.cursor);
-            return Event::Tick;
+            self.order.search.cursor = Some(next);
+            return;
         }
 
-        Event::DeletesProposed { deletes, next: page.cursor }
-    }
-
-    /// Makes the search read the same page again after a pause.
-    pub(super) fn postpone_deletes(&mut self) {
-        self.order.search.pause = PAUSE;
-    }
-
-    pub(super) fn send_deletes(&mut self, deletes: Vec<Change>, next: Cursor) {
+        // The link may have been suspended while the page was read.
         let peer = self.far_end.borrow().clone();
-        let Some(peer) = peer else { return self.postpone_deletes() };
+        let (Some(peer), false) = (peer, self.link.is_held()) else { return self.postpone_deletes() };
 
         if self.settings.commit_order {
             self.order.want(Mark::Restart);

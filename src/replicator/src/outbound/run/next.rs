@@ -34,7 +34,7 @@ pub(super) enum LinkInput {
     Read(FeedRead),
     /// A backfill read finished.
     Surveyed(Result<Surveyed, BackfillError>),
-    /// The store finished counting the bucket's versions for the mass-delete brake. The count is approximate.
+    /// The store finished counting the bucket's versions. The count is approximate.
     Counted(BucketSize),
     /// The connection to the peer opened or closed.
     FarEnd,
@@ -69,7 +69,7 @@ pub(super) struct UnderWay {
     /// The request in progress that reports the link's progress to the store without committing a cursor.
     pub reporting: Option<BoxFuture<'static, ()>>,
     pub backfill_read: Option<BoxFuture<'static, Result<Surveyed, BackfillError>>>,
-    /// The request in progress that counts the bucket's versions for the mass-delete brake.
+    /// The request in progress that counts the bucket's versions.
     pub counting: Option<BoxFuture<'static, BucketSize>>,
     /// When the link's timer fires next, in Unix milliseconds.
     pub wake_at: Option<u64>,

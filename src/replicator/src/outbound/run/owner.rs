@@ -2,7 +2,7 @@
 //! it.
 //!
 //! While another process owns the link, this one is on standby. If the lease is lost, the link stops immediately. If
-//! links are rebalanced, the link drains and releases its lease. `outbound/links.rs` runs one [`own`] task per link.
+//! links are rebalanced, the link drains and releases its lease. `outbound/links.rs` runs one `Owner` per link.
 use super::begin::{Blocked, Loaded};
 use super::gauges::Gauges;
 use super::idle::Idle;
@@ -11,7 +11,7 @@ use super::next::UnderWay;
 use super::ordered::Order;
 use super::perform::Brought;
 use super::progress::ProgressReports;
-use super::{Command, Ended, Ending, LastErrors, Place, RunningLink, begin, recreated, removal};
+use super::{Command, Ended, Ending, LastErrors, Place, RunningLink, begin, mass_delete, recreated, removal};
 use crate::outbound::activity::{BucketWatch, Mode};
 use crate::outbound::refill::{LinkLosses, Refill};
 use crate::outbound::resources::SiteResources;
@@ -20,11 +20,12 @@ use crate::outbound::send::far_end::{Far, FarEnd};
 use crate::outbound::send::limits::LinkLimits;
 use crate::outbound::send::push::{Route, link_name};
 use crate::state::signals::Turn;
+use crate::state::suspensions::SuspensionStore;
 use futures::future::BoxFuture;
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, BucketInfo};
 use isthmus_journal::{Error, LinkId};
-use isthmus_link::{Checkpoint, Holdback, Machine, Options, RelayedDeletes};
+use isthmus_link::{Checkpoint, Machine, Options};
 use isthmus_report::cause::{Failure, JournalCause};
 use isthmus_report::labels::LinkLabels;
 use isthmus_report::{ConditionReport, LinkReport};
@@ -61,40 +62,12 @@ enum Start<'a> {
     Elsewhere(LinkId, Option<String>),
     /// A command is queued, which may suspend the link.
     AfterCommand,
+    /// The link has been suspended, and the command that tells it so has yet to come.
+    AfterSuspension,
 }
 
 /// Publishes the journal error that stops a link, or `None` while there is none.
 pub(crate) type JournalFailure = watch::Sender<Option<Failure<JournalCause>>>;
-
-/// Runs a link whenever this process can acquire its lease, until the link has drained or is removed from its rule.
-/// Cancel-safe: versions sent after the last checkpoint are resent.
-pub async fn own(
-    shared: SiteResources,
-    view: LinkView,
-    path: LinkPath,
-    commands: mpsc::Receiver<Command>,
-    shown: watch::Sender<LinkReport>,
-    route: watch::Sender<Option<Arc<Route>>>,
-) {
-    let (watch, journal_failure) = (BucketWatch::polling(), JournalFailure::default());
-    let (_, may_start) = watch::channel(true);
-    let gauges = Gauges::new(shared.metrics.clone(), Arc::default());
-    Owner {
-        shared,
-        view,
-        path,
-        commands,
-        shown,
-        gauges,
-        route,
-        journal_failure,
-        watch,
-        may_start,
-        is_successor: false,
-    }
-    .run()
-    .await;
-}
 
 /// The inputs and outputs of the task that runs one link.
 pub(crate) struct Owner {
@@ -107,6 +80,7 @@ pub(crate) struct Owner {
     pub route: watch::Sender<Option<Arc<Route>>>,
     pub journal_failure: JournalFailure,
     pub watch: Arc<BucketWatch>,
+    pub suspensions: Arc<SuspensionStore>,
     /// Becomes true once `view` or a queued command shows every suspension.
     pub may_start: watch::Receiver<bool>,
     /// Whether the journal may have backlogs that the link takes over from other rules.
@@ -114,7 +88,10 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
-    /// Runs the link as [`own`] describes. Futures that run rarely are boxed, because they would add to every idle link.
+    /// Runs the link whenever this process can acquire its lease, until the link has drained or is removed from its rule.
+    /// Cancel-safe: versions sent after the last checkpoint are resent.
+    ///
+    /// Futures that run rarely are boxed, because they would add to every idle link.
     pub async fn run(&mut self) {
         let labels = labels(&self.view);
         self.shared.metrics.start_link(&labels);
@@ -167,6 +144,7 @@ impl Owner {
                 Ok((ended, run.route.clone()))
             }
             Ok(Start::AfterCommand) => return Some(self.wait_for_start_turn(tokio::time::sleep(PAUSE / 100))),
+            Ok(Start::AfterSuspension) => return Some(self.wait_for_start_turn(tokio::time::sleep(PAUSE))),
             Ok(Start::Elsewhere(id, by)) => Err(NotStarted::Elsewhere(id, by)),
             Err(blocked) => Err(NotStarted::Blocked(Box::new(blocked), turn)),
         };
@@ -278,6 +256,10 @@ async fn release(
             tracing::warn!(rule = %labels.rule, peer = %labels.peer, bucket = %labels.bucket, "The source bucket was deleted; the link will restart if the bucket is recreated.");
             return Next::Restart;
         }
+        Ended::MassDelete => {
+            shared.claims.free(id, claim).await;
+            return Next::Restart;
+        }
         Ended::CalledBack => shared.claims.free(id, claim).await,
         Ended::Lost | Ended::Fenced { .. } => shared.claims.forget(id, claim.epoch),
     }
@@ -315,6 +297,7 @@ async fn start<'a>(
         gauges,
         journal_failure,
         watch: bucket_watch,
+        suspensions,
         may_start,
         is_successor,
         ..
@@ -339,24 +322,27 @@ async fn start<'a>(
         Claimed::Owned(claim) => claim,
         Claimed::Elsewhere(by) => return Ok(Start::Elsewhere(id, by)),
     };
-    let loaded = if view.rule.is_import() {
-        begin::load_import(shared, &*path.source, &id, &bucket.name).await
-    } else {
-        begin::load(shared, view, &id, claim.epoch, &bucket.name, &path.refill).await
+    let loading = async {
+        let mut loaded = if view.rule.is_import() {
+            begin::load_import(shared, &*path.source, &id, &bucket.name).await?
+        } else {
+            begin::load(shared, view, &id, claim.epoch, &bucket.name, &path.refill).await?
+        };
+        if *is_successor {
+            loaded = begin::take_over(shared, view, &id, claim.epoch, loaded).await?;
+        }
+        let may_run = mass_delete::suspend_if_held(shared, suspensions, view, &id, claim.epoch, &mut loaded).await?;
+        Ok::<_, Blocked>(may_run.then_some(loaded))
     };
-    let loaded = match loaded {
-        Ok(loaded) if *is_successor => begin::take_over(shared, view, &id, claim.epoch, loaded).await,
-        loaded => loaded,
-    };
-    let Loaded { checkpoint, rows, is_new, saved_brake } = match loaded {
-        Ok(loaded) => loaded,
-        Err(blocked) => {
+    let Loaded { checkpoint, rows, is_new, .. } = match loading.await {
+        Ok(Some(loaded)) => loaded,
+        not_loaded => {
             shared.claims.free(&id, &claim).await;
-            return Err(blocked);
+            return not_loaded.map(|_| Start::AfterSuspension);
         }
     };
     let cursor = checkpoint.as_ref().and_then(|c| c.cursor.clone());
-    let reports = ProgressReports::new(path.refill.clone(), saved_brake);
+    let reports = ProgressReports::new(path.refill.clone());
     // The store's floor may still be the one from before a backfill or comparison.
     let rewound = checkpoint.as_ref().filter(|c| c.floor.is_none() && !view.rule.is_import());
     if let Some(place) = rewound.and_then(Checkpoint::positions_to_commit) {
@@ -367,11 +353,12 @@ async fn start<'a>(
     let reach = checkpoint.as_ref().and_then(|c| c.reach.as_ref());
     let recreated = reach.and_then(|reach| reach.since.as_ref()?.remade);
     let settings = recreated::settings(view, recreated);
+    let mass_deletes = Some(mass_delete::policy(view, bucket.versioned));
     let peer_bucket = view.destination.bucket.clone();
     let mut limits = path.limits.clone();
     limits.order = Arc::default();
     // Nothing is sent until the loop has checked the conditions.
-    let held = watch::Sender::new(Holdback { all: true, deletes: true });
+    let is_held = watch::Sender::new(true);
     let route = Route {
         id,
         claim,
@@ -381,14 +368,13 @@ async fn start<'a>(
         source: path.source.clone(),
         is_import: view.rule.is_import(),
         limits,
-        held,
+        is_held,
         measure: Notify::new(),
         covered: watch::Sender::default(),
         losses: LinkLosses::new(path.last_loss.clone(), is_new),
     };
     let (covered, losses) = (route.covered.subscribe(), route.losses.heard.subscribe());
-    let relayed_deletes = if view.rule.is_derived() { RelayedDeletes::Trusted } else { RelayedDeletes::Counted };
-    let link = Machine::new(settings.clone(), checkpoint, rows, Options { seed: seed.finish(), relayed_deletes });
+    let link = Machine::new(settings.clone(), checkpoint, rows, Options { seed: seed.finish(), mass_deletes });
     Ok(Start::Run(Box::new(RunningLink {
         labels: labels.clone(),
         route: Arc::new(route),

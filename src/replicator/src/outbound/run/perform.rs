@@ -3,7 +3,7 @@
 use super::batch::PAUSE;
 use super::count::{self, BucketSize};
 use super::ordered::{Mark, OrderInput, send_mark};
-use super::{RunningLink, obstacle, receipt};
+use super::{Ended, RunningLink, obstacle, receipt};
 use crate::outbound::send::attempts::Attempt;
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::order::Passage;
@@ -54,8 +54,6 @@ impl RunningLink<'_> {
             Action::Poll(poll) => self.order.unsent_polls.push(poll),
             Action::OrderLeft => self.order.want(Mark::Restart),
             Action::Skipped { versions, cause } => self.report_skipped(versions, cause),
-            Action::SendDeletes { deletes, next } => self.send_deletes(deletes, next),
-            Action::PostponeDeletes => self.postpone_deletes(),
             Action::Record { seq, record } => self.under_way.recording = Some(self.start_recording(seq, record)),
             Action::WakeAt(at) => {
                 let wake_at = &mut self.under_way.wake_at;
@@ -80,9 +78,12 @@ impl RunningLink<'_> {
                 self.place.backfill = backfill;
             }
             Action::Count { objects_wanted } => self.under_way.counting = Some(self.start_counting(objects_wanted)),
-            Action::MassDeletePassed => {
+            Action::MassDelete { stops } => {
                 if let Some(clearance) = &self.route.limits.clearance {
                     clearance.members.note_mass_delete(&self.route.bucket);
+                }
+                if stops {
+                    self.ending.drains_as.get_or_insert(Ended::MassDelete);
                 }
             }
             Action::Stop => self.ending.has_stopped = true,
@@ -216,7 +217,7 @@ impl RunningLink<'_> {
         })
     }
 
-    /// Measures the bucket for the brake; repeats until the store answers.
+    /// Measures the bucket to judge its deletes; repeats until the store answers.
     fn start_counting(&self, objects_wanted: u64) -> BoxFuture<'static, BucketSize> {
         let route = self.route.clone();
         Box::pin(async move {
@@ -224,7 +225,7 @@ impl RunningLink<'_> {
                 match count::measure(&*route.source, &route.bucket, objects_wanted).await {
                     Ok(size) => return size,
                     Err(e) => {
-                        tracing::warn!(bucket = %route.bucket, error = %e, "Cannot count the bucket's versions for the mass-delete brake; deletes wait until the count succeeds.");
+                        tracing::warn!(bucket = %route.bucket, error = %e, "Cannot count the bucket's versions to detect a mass delete; will retry.");
                         tokio::time::sleep(PAUSE).await;
                     }
                 }

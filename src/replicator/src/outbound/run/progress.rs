@@ -3,20 +3,19 @@
 //! The report is included in the commit that follows each checkpoint, so it needs no extra write. It is sent
 //! separately, at most twice a second, if it changed without a checkpoint or the store did not accept it. Each link has
 //! at most one report in flight, so an older report cannot overwrite a newer one.
-use super::{RunningLink, consumer_name, saved_brake};
+use super::{RunningLink, consumer_name};
 use crate::outbound::refill::Refill;
 use crate::outbound::send::push::Route;
 use crate::state::destinations::{self, REFRESH_INTERVAL};
 use futures::future::BoxFuture;
 use isthmus_backend::{self as store, Cursor, Progress};
 use isthmus_drill::is_canary;
-use isthmus_link::{BrakeState, Machine};
+use isthmus_link::Machine;
 use isthmus_report::ReasonCode;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::feed::delivery::Start;
-use storage_core::worker;
 use tokio::time::Instant;
 
 /// The shortest time from one report to a report without a commit.
@@ -28,8 +27,6 @@ pub(super) struct ProgressReports {
     /// The link's feed position when it was first seen to skip older versions.
     start: Option<Start>,
     last: Arc<Mutex<Option<LastReport>>>,
-    /// The store's copy of the link's brake.
-    saved_brake: Arc<Mutex<Option<BrakeState>>>,
 }
 
 struct LastReport {
@@ -46,8 +43,8 @@ enum Outcome {
 }
 
 impl ProgressReports {
-    pub fn new(refill: Arc<Refill>, saved_brake: Option<BrakeState>) -> Self {
-        ProgressReports { refill, start: None, last: Arc::default(), saved_brake: Arc::new(Mutex::new(saved_brake)) }
+    pub fn new(refill: Arc<Refill>) -> Self {
+        ProgressReports { refill, start: None, last: Arc::default() }
     }
 
     /// Makes the first report commit these positions.
@@ -85,27 +82,9 @@ impl RunningLink<'_> {
         self.report_to_store(place, self.progress())
     }
 
-    /// Returns a future that sends a report, and updates the store's copy of the brake. If either fails, both are repeated.
+    /// Returns a future that sends a report.
     fn report_to_store(&self, place: Option<(Cursor, Cursor)>, progress: Progress) -> BoxFuture<'static, ()> {
-        let (route, last, saved) = (self.route.clone(), self.reports.last.clone(), self.reports.saved_brake.clone());
-        // The deletes that an import holds are in its catalog, and so are lost together with the journal.
-        let brake = self.link.brake_state().filter(|_| !route.is_import);
-        Box::pin(async move {
-            let brake = brake.filter(|it| it.engaged_at.is_some() || saved.lock().is_some());
-            let is_saved = *saved.lock() == brake;
-            let saving = if is_saved { Ok(()) } else { saved_brake::save(&*route.store, &route.id, brake).await };
-            send(route, last.clone(), place, progress).await;
-            match saving {
-                Ok(()) => *saved.lock() = brake,
-                Err(error) => {
-                    worker::fail("Cannot save the mass-delete brake in the store; will retry.", error);
-                    if let Some(last) = last.lock().as_mut().filter(|last| !matches!(last.outcome, Outcome::Failed(_)))
-                    {
-                        last.outcome = Outcome::Failed(None);
-                    }
-                }
-            }
-        })
+        Box::pin(send(self.route.clone(), self.reports.last.clone(), place, progress))
     }
 
     /// Starts reporting the link's progress to the store without committing a cursor, if a report is due.

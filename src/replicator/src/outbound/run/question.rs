@@ -1,7 +1,6 @@
 //! Admin requests to a running link, such as retrying or listing failed versions. Only the link's event loop can access
 //! its state, so it answers them between steps.
-use isthmus_link::{Event, Machine, Millis, ROWS_MAX, RetryRequest, Row, VersionStatus};
-use storage_core::feed::Cursor;
+use isthmus_link::{Event, Machine, ROWS_MAX, RetryRequest, Row, VersionStatus};
 use storage_model::version::Version;
 use tokio::sync::oneshot::Sender;
 
@@ -14,30 +13,21 @@ pub enum LinkQuestion {
     Rows(usize, Sender<Vec<Row>>),
     /// Lists up to the given number of parked versions, newest first.
     Parked(usize, Sender<Vec<Row>>),
-    /// Releases the deletes held by the mass-delete brake and responds with their number.
-    Release(Sender<u64>),
-    /// Requests the link's position in the change feed. Deletes held by the brake come after it.
-    Place(Sender<Option<Cursor>>),
     /// Requests the replication state of each given version, in the same order.
     Standing(Vec<Version>, Sender<Vec<VersionStatus>>),
 }
 
 impl LinkQuestion {
     /// Responds from the link's current state, and returns the event that the link must process next.
-    pub(crate) fn respond(self, link: &Machine, now: Millis) -> Event {
+    pub(crate) fn respond(self, link: &Machine) -> Event {
         // Sending fails if whoever asked has gone, which does not matter.
         match self {
             LinkQuestion::Retry(which, reply) => {
                 let _ = reply.send(link.rows(ROWS_MAX).iter().filter(|row| which.matches(row)).count());
                 return Event::Retry(which);
             }
-            LinkQuestion::Release(reply) => {
-                let _ = reply.send(link.shown(now).braked_versions);
-                return Event::Release;
-            }
             LinkQuestion::Rows(limit, reply) => drop(reply.send(link.rows(limit))),
             LinkQuestion::Parked(limit, reply) => drop(reply.send(link.parked(limit))),
-            LinkQuestion::Place(reply) => drop(reply.send(link.place())),
             LinkQuestion::Standing(versions, reply) => {
                 drop(reply.send(versions.iter().map(|version| link.standing(version)).collect()));
             }

@@ -77,7 +77,13 @@ pub(crate) async fn begin(
         tracing::warn!(bucket, rule = %view.rule.name, peer = view.peer.name(), versions = contents.versions, "The bucket was deleted and recreated; its existing objects are not replicated until an operator requests a backfill.");
         let since = Since { at, scope, remade: Some(view.rule.generation) };
         let reach = Some(Reach { since: Some(since), ..Reach::default() });
-        Checkpoint { cursor: Some(cursor.clone()), floor: Some(cursor), committed_through: at, reach, brake: None }
+        Checkpoint {
+            cursor: Some(cursor.clone()),
+            floor: Some(cursor),
+            committed_through: at,
+            reach,
+            delete_hold: None,
+        }
     })
 }
 

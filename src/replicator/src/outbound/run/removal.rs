@@ -1,6 +1,6 @@
 //! Cleans up after a link is removed from its rule: incomplete uploads at an external S3 target, the checkpoint in the
 //! journal and the change feed consumer in the store. If the link is added again, it starts from scratch.
-use super::{consumer_name, saved_brake};
+use super::{consumer_name, old_brake};
 use crate::outbound::compare::proof;
 use crate::outbound::resources::SiteResources;
 use crate::outbound::send::claim::Claimed;
@@ -39,7 +39,7 @@ pub(super) async fn forget(shared: &SiteResources, bucket: &str, id: &LinkId, ep
     shared.journal.set_verb_state(&proof::subject(id), None).await?;
     match shared.store.deregister(bucket, &consumer_name(id)).await {
         // The consumer was deleted with its bucket.
-        Ok(()) | Err(store::Error::NoSuchBucket(_)) => Ok(saved_brake::save(&*shared.store, id, None).await?),
+        Ok(()) | Err(store::Error::NoSuchBucket(_)) => Ok(old_brake::remove(&*shared.store, id).await?),
         Err(e) => Err(e.into()),
     }
 }

@@ -149,12 +149,8 @@ impl Importer {
         settings: &Settings,
         difference: &Difference,
     ) -> Result<(), Error> {
-        let held = *route.held.borrow();
-        if held.all {
+        if *route.is_held.borrow() {
             return Err(Error::Suspended);
-        }
-        if held.deletes && difference.is_delete() {
-            return Ok(());
         }
         self.transfer(route, settings, &difference.key, difference.version_id, None).await.map(drop)
     }

@@ -15,7 +15,7 @@ use isthmus_backend::recovery_window::{RecoverableData, source_id};
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, Body, Cursor, FeedBatch, Store};
 use isthmus_journal::LinkId;
-use isthmus_link::{Failure, Holdback, Outcome, Reason, Scope, Settings, Why, to_send};
+use isthmus_link::{Failure, Outcome, Reason, Scope, Settings, Why, to_send};
 use isthmus_peer::client::{Connection, Error};
 use isthmus_peer::connection::INLINE_BYTES_MAX;
 use isthmus_peer::{Ack, Outgoing, Portion};
@@ -50,9 +50,8 @@ pub struct Route {
     pub is_import: bool,
     /// The rate limits that this link shares with others.
     pub limits: LinkLimits,
-    /// The changes that the link is holding back because it is suspended or stopping, or its mass-delete brake is engaged.
-    /// Repairs sent over the link must hold them back too.
-    pub held: watch::Sender<Holdback>,
+    /// Whether the link sends nothing, because it is suspended or stopping. Repairs must not be sent over it then.
+    pub is_held: watch::Sender<bool>,
     /// Requests an immediate backlog measurement, because an idle link is rarely measured.
     pub measure: Notify,
     /// The set of the bucket's changes that the peer is known to have, as confirmed by a comparison of all keys.

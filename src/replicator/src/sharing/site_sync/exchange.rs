@@ -208,7 +208,7 @@ impl Exchange {
         }
     }
 
-    async fn answer(self: Arc<Self>, caller: Caller, mut offer: Offer) -> Result<Reply, CallError> {
+    async fn answer(self: Arc<Self>, caller: Caller, offer: Offer) -> Result<Reply, CallError> {
         let peer = caller.peer;
         let member = self.members.with(&peer, |member, known| {
             let is_news = known.contact.there != Some(as_configured(offer.allowed))
@@ -219,7 +219,6 @@ impl Exchange {
         if member.is_suspended {
             return Ok(Reply::Suspended);
         }
-        offer.message.leftovers.take_if(|leftovers| member.holds(leftovers));
         self.note_acceptance(&peer, offer.allowed, offer.windows);
         let message = self.message(Request::Answer { peer: peer.clone(), message: offer.message }).await;
         let message = message.map_err(|error| match error {

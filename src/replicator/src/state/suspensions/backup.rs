@@ -2,7 +2,7 @@
 //!
 //! Each copy has a revision, and the journal records the highest that it has issued. If the journal lacks a suspension whose
 //! revision it knows, an operator has resumed it. If it does not know the revision, it has lost the suspension.
-use super::{Subject, SuspensionStore, Suspensions};
+use super::{Subject, Suspension, SuspensionStore, Suspensions};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -27,6 +27,8 @@ const COMMAND_WAIT: Duration = Duration::from_secs(2);
 struct Saved {
     /// When the subject was suspended, in Unix milliseconds.
     suspended_at: u64,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_mass_delete: bool,
     revision: u64,
 }
 
@@ -53,7 +55,7 @@ impl SuspensionStore {
         }
     }
 
-    async fn reconcile(&self) -> anyhow::Result<()> {
+    pub(super) async fn reconcile(&self) -> anyhow::Result<()> {
         let _turn = self.backup_turn.lock().await;
         // The store is read before the journal and written after it, so an intact journal knows every listed revision.
         let Some(listed) = self.store.holds(Request::List { prefix: PREFIX.into() }).await? else {
@@ -67,9 +69,10 @@ impl SuspensionStore {
         let copies: BTreeMap<Subject, Saved> = listed.into_iter().filter_map(parse).collect();
         let (active, revision) = self.add_lost(&copies).await?;
         let set = |subject: &Subject, text| Request::Set { name: format!("{PREFIX}{}", subject.text()), text };
-        for (subject, &suspended_at) in &active.0 {
+        for (subject, &Suspension { since, is_mass_delete }) in &active.0 {
             if !copies.contains_key(subject) {
-                self.store.holds(set(subject, Some(serde_json::to_string(&Saved { suspended_at, revision })?))).await?;
+                let saved = Saved { suspended_at: since, is_mass_delete, revision };
+                self.store.holds(set(subject, Some(serde_json::to_string(&saved)?))).await?;
             }
         }
         for subject in copies.keys() {
@@ -88,7 +91,8 @@ impl SuspensionStore {
         let mut active = Suspensions::of(&states);
         for (subject, copy) in copies {
             if copy.revision > known {
-                active.suspend(&*self.journal, subject.clone(), copy.suspended_at).await?;
+                let suspension = Suspension { since: copy.suspended_at, is_mass_delete: copy.is_mass_delete };
+                active.suspend(&*self.journal, subject.clone(), suspension).await?;
                 tracing::warn!(subject = subject.text(), "Restored a suspension that the journal had lost.");
             }
         }

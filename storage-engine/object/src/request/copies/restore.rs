@@ -36,7 +36,7 @@ pub struct Restore {
 /// The state that a key returns to.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum RestoreSource {
-    /// The key is deleted. The mass-delete brake does not count this.
+    /// The key is deleted. This does not count towards a mass delete.
     Marker,
     /// A live or recoverable version of the same key. A null version is named by its [`Version::displaced_id`].
     Stored {

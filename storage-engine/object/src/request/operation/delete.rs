@@ -100,7 +100,7 @@ impl Operations {
     async fn add_marker(&self, bucket: &Bucket, key: &str, options: DeleteOptions) -> Result<Deleted, Error> {
         let DeleteOptions { conditions, traceparent, .. } = options;
         self.admit_entry(bucket).await?;
-        // Only the mass-delete brake needs to know what the marker hides, so a failed read does not fail the delete.
+        // Only the count of deletes needs to know what the marker hides, so a failed read does not fail the delete.
         let latest =
             if bucket.is_only_here { None } else { Box::pin(self.sets.read_latest(bucket.id, key)).await.ok() };
         let make = |hlc: Hlc, version_id, base: Option<Order>| {

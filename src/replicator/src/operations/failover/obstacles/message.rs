@@ -98,12 +98,12 @@ mod tests {
 
     #[test]
     fn a_lasting_obstacle_asks_for_manual_action() {
-        let text = "manual action is needed: it is braked; run: isthmus rule release logs";
-        let obstacle = Obstacle::new("it is braked; run: isthmus rule release logs").lasting();
+        let text = "manual action is needed: it is suspended; run: isthmus rule resume logs";
+        let obstacle = Obstacle::new("it is suspended; run: isthmus rule resume logs").lasting();
         assert_eq!(Obstacle::of(obstacle.clone().into()).to_string(), text);
         assert_eq!(
             obstacle.at("fra"),
-            "manual action is needed at fra, where it is braked; run at fra: isthmus rule release logs"
+            "manual action is needed at fra, where it is suspended; run at fra: isthmus rule resume logs"
         );
     }
 }

@@ -166,13 +166,12 @@ impl Comparison {
     /// then names a command that repairs it.
     async fn repair_current(&self, connection: &Connection, mismatch: &Mismatch) -> Option<()> {
         let Mismatch { key, side, cause, version, hiding, .. } = mismatch;
-        let route = self.watch.route.borrow().clone().filter(|route| !route.held.borrow().all)?;
-        let is_braked = route.held.borrow().deletes;
+        let route = self.watch.route.borrow().clone().filter(|route| !*route.is_held.borrow())?;
         let pushed = match (side, hiding) {
-            (Side::There, Some(hiding)) if !is_braked && self.is_published(None).await => {
+            (Side::There, Some(hiding)) if self.is_published(None).await => {
                 route.hide(connection, &self.settings, key, hiding.clone(), Passage::BULK).await
             }
-            // Only the site's own history counts here. What a peer says must pass its grant and its brake.
+            // Only the site's own history counts here. What a peer says must pass its grant.
             (Side::Here, Some(hiding)) if route.history(key).await.ok()?.hiding().as_ref() == Some(hiding) => {
                 let applied = self.store.apply_version(&self.bucket, hiding.marker(key), None, None).await;
                 return matches!(applied, Ok(Applied::Applied | Applied::AlreadyPresent)).then_some(());

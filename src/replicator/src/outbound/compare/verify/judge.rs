@@ -12,7 +12,7 @@ use isthmus_link::current::Side;
 use isthmus_link::planted::{self, Planted};
 use isthmus_link::project::Projection;
 use isthmus_link::reconcile::{Difference, KeyRange};
-use isthmus_link::{Outcome, is_delete, weight_of};
+use isthmus_link::{Outcome, weight_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,8 +22,7 @@ use storage_model::version::{Version, VersionId};
 pub(crate) enum Fate {
     /// The version still differs. The string is the error of a failed repair, if any.
     Stands(Difference, Option<String>),
-    /// The difference is unconfirmed: the link may still send the version, the brake holds it, or the peer has not
-    /// responded yet.
+    /// The difference is unconfirmed: the link may still send the version, or the peer has not responded yet.
     Pending(Difference),
     Repaired(Difference),
     /// No repair is needed, for one of three reasons. The version no longer exists at this site, or the peer already has it,
@@ -166,11 +165,7 @@ impl Comparison {
             !self.settings.forward_all && oldest_pending.is_some_and(|at| latest_commit_millis(version) < at);
         let may_be_queued = !has_caught_up && !is_passed;
 
-        // A link that holds everything has a fault that the report must show, but the brake only awaits a decision.
-        let is_braked = self.watch.route.borrow().as_ref().is_some_and(|route| route.held.borrow().deletes);
-        let is_held_delete = is_braked && self.hold_reason().is_none() && is_delete(version);
-
-        may_be_queued || is_held_delete || !self.is_owned()
+        may_be_queued || !self.is_owned()
     }
 
     /// Whether this process holds the link's lease. Without it, it cannot know which versions are in flight.

@@ -66,7 +66,7 @@ pub(super) async fn push(end: &End, route: &Route, settings: &Settings, change: 
     }
     let Some(version) = version else { return Ok(Outcome::Superseded) };
     let position = source.as_ref().and_then(|source| position(version, source));
-    // Only a delete may remove data, because only deletes have passed the link's brake.
+    // Only a delete may remove data, because the link counts only deletes towards a mass delete.
     if (is_delete(version) || position == Some(Ordering::Less)) && !is_delete(change) {
         return Ok(Outcome::Superseded);
     }

@@ -5,8 +5,8 @@ use super::{Error, Importer};
 use crate::outbound::walk::{self, Walk};
 use async_trait::async_trait;
 use isthmus_backend::Stretch;
+use isthmus_link::Settings;
 use isthmus_link::reconcile::KeyRange;
-use isthmus_link::{Settings, is_delete};
 use std::collections::BTreeMap;
 use storage_model::version::{Order, Version, VersionId};
 
@@ -45,13 +45,6 @@ pub struct Difference {
     pub what: String,
     /// The catalog's record, if it has one.
     pub(crate) wanted: Option<Version>,
-}
-
-impl Difference {
-    /// Whether the mass-delete brake applies to the repair.
-    pub(crate) fn is_delete(&self) -> bool {
-        self.wanted.as_ref().is_some_and(is_delete)
-    }
 }
 
 /// The policy that finds the differences between the source of an import and the local bucket.

@@ -179,7 +179,7 @@ impl Transfer {
         let bucket = &self.importer.source_bucket;
         let mut current = external.stat(bucket, &self.key, self.id).await?;
         if let Some(change) = &self.change {
-            // A later delete must pass the mass-delete brake as a change of its own.
+            // A later delete must be a change of its own, so that the link counts it towards a mass delete.
             let kind = |version: &Version| (version.is_live(), version.is_delete_marker());
             let same_kind = current.filter(|current| kind(current) == kind(change));
             return same_kind.map(Some).ok_or(store::Error::NoSuchVersion);

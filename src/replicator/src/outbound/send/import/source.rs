@@ -124,7 +124,7 @@ impl Source for Importer {
             batch = external.changes(&self.source_bucket, cursor, limit) => batch.map_err(map_source_error)?,
             _ = bucket_id.changed() => return Err(Error::NoSuchBucket(self.bucket.clone())),
         };
-        // The mass-delete brake would count the tombstones of overwritten objects as deletes.
+        // The link would count the tombstones of overwritten objects as deletes.
         if self.is_unversioned.load(Ordering::Relaxed) {
             batch.events.retain(|event| event.version.id.is_null() || event.version.birth.is_some());
         }
