@@ -2,7 +2,8 @@
 
 fra has three nodes, and ams a separate store and replicator. In every combination of releases, both sites must
 replicate objects, buckets and users, and answer the commands that involve the other one. The processes restart with the
-command lines of the previous release's systemd unit and manifests. KEEP=1 leaves the directory of a failed run.
+command lines of the previous release's systemd unit and manifests. Two other sites then do the same for the
+read-only copies of users. KEEP=1 leaves the directory of a failed run.
 """
 
 import itertools
@@ -24,7 +25,9 @@ from fixture_sites import ADMIN, Clock, Site, describe, equal, free_port, until,
 # Larger than a shard in the commit log, and than a chunk between sites.
 LARGE_BYTES = 9 << 20
 TAGS = b"<Tagging><TagSet><Tag><Key>team</Key><Value>web</Value></Tag></TagSet></Tagging>"
+USER_SECRET = "the-secret-of-a-copied-user"
 rounds = itertools.count(1)
+user_numbers = itertools.count(1)
 
 
 def shipped(path: str, pattern: str) -> str:
@@ -202,8 +205,87 @@ def main(previous: Path, current: Path, root: Path) -> None:
     until("equal sites", lambda: equal(ams.contents(), nodes[0].contents()))
 
 
+def add_user(site: Process) -> str:
+    name = f"user-{next(user_numbers)}"
+    secret = site.dir.parent / "secret"
+    secret.write_text(USER_SECRET)
+    site.succeeds(f"user add {name} --policy readwrite --access-key {name} --secret-key-file {secret}")
+    return name
+
+
+def until_answered(site: Process, user: str, status: int) -> None:
+    client = site.client((user, USER_SECRET))
+    until(f"status {status} for {user} at {site.name}", lambda: client.call("GET", "/", status=status))
+
+
+def check_revocations(giver: Process, taker: Process) -> None:
+    """Checks that new users arrive, that the taker cannot change them, and that each kind of revocation follows."""
+    users = {command: add_user(giver) for command in ("user disable", "user remove", "key disable")}
+    for user in users.values():
+        until_answered(taker, user, 200)
+
+    for command, user in users.items():
+        taker.run(f"{command} {user}", check=False)
+        for site in (taker, giver):
+            site.client((user, USER_SECRET)).call("GET", "/")
+
+    for command, user in users.items():
+        giver.succeeds(f"{command} {user}")
+    for user in users.values():
+        until_answered(taker, user, 403)
+
+
+def check_copied_users(previous: Path, current: Path, root: Path) -> None:
+    """Each site gives its users to the other. They have no SiteReplication, whose accounts would replace the copies."""
+    fra, ams = Process(root / "fra", previous), Process(root / "ams", previous)
+    for site in (fra, ams):
+        site.create()
+        site.wait_for_s3()
+    invitation = fra.succeeds("peer invite ams")
+    ams.run(f"peer join {re.findall(r'isthmus1-[^ ]+', invitation)[0]}")
+    fra.succeeds("peer allow ams give-users take-users")
+    ams.succeeds("peer allow fra give-users take-users")
+
+    kept, revoked = add_user(fra), add_user(fra)
+    for user in (kept, revoked):
+        until_answered(ams, user, 200)
+    store, ams = separate(ams)
+
+    # The stored copies must work from the first request after an upgrade, although the giver is down.
+    ams.stop()
+    store.stop()
+    fra.succeeds(f"user remove {revoked}")
+    fra.stop()
+    for process in (store, ams):
+        process.install(current)
+    until("the store of ams", lambda: ams.s3.call("GET", "/"))
+    ams.client((kept, USER_SECRET)).call("GET", "/")
+    fra.install(previous)
+    until_answered(ams, revoked, 403)
+    print("passed: stored copies of users, and a revocation from before the upgrade", flush=True)
+
+    for what, binaries in [
+        ("a new site with a previous peer", (previous, current, current)),
+        ("a new store with a previous replicator", (current, current, previous)),
+        ("a previous store with a new replicator", (current, previous, current)),
+    ]:
+        for process, binary in zip((fra, store, ams), binaries, strict=True):
+            if process.binary != binary:
+                process.install(binary)
+        check_revocations(fra, ams)
+        check_revocations(ams, fra)
+        print(f"passed: copied users, for {what}", flush=True)
+
+    until_answered(ams, kept, 200)
+    ams.succeeds("peer deny fra take-users")
+    until_answered(ams, kept, 403)
+    until_answered(fra, kept, 200)
+    print("passed: the copies go with takeUsers", flush=True)
+
+
 if __name__ == "__main__":
     if len(sys.argv) != 3:
         sys.exit(__doc__)
-    with workspace() as directory:
-        main(Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve(), directory)
+    for scenario in (main, check_copied_users):
+        with workspace() as directory:
+            scenario(Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve(), directory)
