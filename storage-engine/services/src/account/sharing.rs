@@ -2,6 +2,8 @@
 //!
 //! The receiving store polls with the digests of its copy, and gets the `partitions` that differ. Both stores report a copy that is
 //! not known to be current (`freshness`). All of this state is in memory, so the first poll after a restart transfers everything.
+//!
+//! These read-only copies never enter the ledger of the `members`, which would relay them and could not withdraw them.
 mod freshness;
 mod partitions;
 

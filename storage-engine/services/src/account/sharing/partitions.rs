@@ -117,6 +117,6 @@ impl Partitions {
     }
 }
 
-pub(super) fn digest(text: &str) -> String {
+fn digest(text: &str) -> String {
     hex::encode(&Sha256::digest(text)[..12])
 }
