@@ -1,9 +1,14 @@
 //! Decides a bucket's recovery window and how long its old versions stay, from the settings of its site, its class and the
-//! bucket itself. Pure.
+//! bucket itself, and from how it is replicated. Pure.
 use crate::bucket_pattern;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+
+/// The days of the window that a replicated bucket has if nobody has chosen a length.
+pub const DEFAULT_DAYS: u32 = 30;
+/// The days of a window without a time limit. No clock reaches its end, and its milliseconds fit a `u64`.
+pub const UNLIMITED_DAYS: u32 = u32::MAX;
 
 /// A recovery window, and the buckets that have it whether or not a peer shares them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +43,7 @@ impl Window {
 /// The recovery window that a resource gives one bucket by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedWindow {
-    /// The length of the window in days, or `None` if the bucket must have no window.
+    /// The length of the window in days, or `None` if the bucket must have none unless it is replicated.
     pub days: Option<u32>,
     /// The kind and name of the resource that sets the window.
     pub resource: String,
@@ -72,8 +77,28 @@ pub struct Subject<'a> {
     pub saved_class_window: Option<&'a Window>,
     /// The history window of the team's claim on the bucket.
     pub claimed_history_days: Option<u32>,
+    /// The history window of the class that shares the bucket.
+    pub class_history_days: Option<u32>,
     /// The longest history window of the site replications that share the bucket.
     pub shared_history_days: Option<u32>,
+    /// Whether anybody has asked for versioning or Object Lock.
+    pub keeps_versions: bool,
+    pub is_replicated: bool,
+    /// The default window of the bucket's replication, or of its last one.
+    pub default_days: Option<u32>,
+    /// The length that another site has given the bucket, and that may shorten its window here.
+    pub peer_days: Option<u32>,
+    /// The length that another site has given the bucket, and that counts only if it is longer.
+    pub minimum_days: Option<u32>,
+}
+
+impl Subject<'_> {
+    /// Returns the length from other sites, if it replaces a window of `own_days`. No peer can shorten that of a backup.
+    fn days_from_peers(&self, own_days: u32) -> Option<u32> {
+        let is_backup = self.default_days == Some(UNLIMITED_DAYS);
+        let chosen = self.peer_days.filter(|days| !is_backup || *days > own_days);
+        self.minimum_days.filter(|days| *days > chosen.unwrap_or(own_days)).or(chosen)
+    }
 }
 
 /// Where an effective setting comes from.
@@ -90,6 +115,10 @@ pub enum Source {
     Bucket(String),
     RecoveryWindow,
     LifecycleRule(String),
+    /// The bucket's own length, which has come from a peer.
+    Peer,
+    /// Somebody has asked for versioning.
+    Versioning,
 }
 
 impl fmt::Display for Source {
@@ -104,6 +133,8 @@ impl fmt::Display for Source {
             Source::Bucket(resource) => write!(f, "the bucket's own setting, in {resource}"),
             Source::RecoveryWindow => write!(f, "the recovery window"),
             Source::LifecycleRule(id) => write!(f, "the bucket's lifecycle rule {id}"),
+            Source::Peer => write!(f, "the bucket's own setting, from another site"),
+            Source::Versioning => write!(f, "versioning, which was asked for"),
         }
     }
 }
@@ -111,8 +142,15 @@ impl fmt::Display for Source {
 /// The settings that apply to one bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effective {
+    /// For how long the site keeps what is removed, which may be [`UNLIMITED_DAYS`].
     pub recovery_days: Option<u32>,
     pub recovery_source: Source,
+    /// Whether a resource of this site gives the bucket a window. Only such a window turns versioning on.
+    pub is_explicit: bool,
+    /// The default window, which the bucket keeps when its replication ends.
+    pub default_days: Option<u32>,
+    /// Whether the old versions stay until a lifecycle rule removes them. A class's history window counts as one.
+    pub keeps_versions: bool,
     /// For how long a noncurrent version stays, or `None` for ever.
     pub history_days: Option<u32>,
     pub history_source: Source,
@@ -125,44 +163,79 @@ impl Windows {
         self.general.is_empty() && self.named.is_empty()
     }
 
-    /// Returns the settings of a bucket. Those that name the bucket win, and otherwise the longest window does.
+    /// Returns what a bucket keeps, and for how long.
     pub fn effective(&self, subject: Subject<'_>) -> Effective {
         let Subject { bucket, class, .. } = subject;
         let own = self.named.get(bucket);
+        let named = own.and_then(|own| own.recovery.as_ref());
+        let kept_by = own.and_then(|own| own.kept_by.clone());
+        let keeps_versions = subject.keeps_versions || kept_by.is_some();
         let covering = || self.general.iter().chain(subject.saved_class_window).filter(|it| it.covers(bucket, class));
-        let source_of = |class: Option<&str>| class.map_or(Source::Site, |class| Source::Class(class.into()));
+        let longest = covering().max_by_key(|it| it.days);
+        let is_explicit = named.map_or(longest.is_some(), |named| named.days.is_some());
 
-        let (recovery_days, recovery_source) = if let Some(named) = own.and_then(|own| own.recovery.as_ref()) {
-            (named.days, Source::Bucket(named.resource.clone()))
-        } else if let Some(longest) = covering().max_by_key(|it| it.days) {
-            (Some(longest.days), longest.source(bucket))
-        } else {
-            (None, Source::Default)
-        };
-
-        // A team's claim replaces the history window of site replication.
-        let claimed = subject.claimed_history_days.map(|days| (days, class));
-        let shared = claimed.or(subject.shared_history_days.map(|days| (days, None)));
+        // A team's claim replaces the history windows of replication. A site's does not apply to versions that were asked for.
+        let of_class = subject.claimed_history_days.or(subject.class_history_days).map(|days| (days, class));
+        let of_site = subject.shared_history_days.filter(|_| subject.claimed_history_days.is_none());
         let of_windows = covering().filter_map(|it| Some((it.history_days?, it.class.as_deref())));
-        let chosen = of_windows.chain(shared).max_by_key(|(days, _)| *days);
+        let of_windows = of_windows.filter(|(_, class)| class.is_some() || !keeps_versions);
+        let of_site = of_site.filter(|_| !keeps_versions).map(|days| (days, None));
+        let chosen = of_windows.chain(of_site).chain(of_class).max_by_key(|(days, _)| *days);
+        let chosen = chosen.filter(|_| kept_by.is_none());
 
-        // A version must stay for as long as a restore can need it.
-        let (history_days, history_source) = match (own.and_then(|own| own.kept_by.clone()), chosen) {
-            (Some(resource), _) => (None, Source::Bucket(resource)),
-            (None, Some((days, class))) if Some(days) >= recovery_days => (Some(days), source_of(class)),
-            (None, _) if recovery_days.is_some() => (recovery_days, Source::RecoveryWindow),
-            (None, _) => (None, Source::Default),
+        // An administrator who has limited the history of a backup does not want it kept for ever out of sight.
+        let by_default = match (subject.default_days, chosen) {
+            (Some(UNLIMITED_DAYS), Some((days, _))) => Some(days.max(DEFAULT_DAYS)),
+            (days, _) => days,
         };
-        let expires_earlier_history = chosen.is_some() && history_days.is_some();
-        Effective { recovery_days, recovery_source, history_days, history_source, expires_earlier_history }
+        let by_default = by_default.map(|days| (days, Source::Default));
+        let general = longest.map(|it| (it.days, it.source(bucket))).or(by_default);
+
+        // A setting that names the bucket wins, except that no replicated bucket can be without a window.
+        let named = named.filter(|named| named.days.is_some() || !subject.is_replicated);
+        let (recovery_days, recovery_source) = match (named, general) {
+            (Some(named), _) => (named.days, Source::Bucket(named.resource.clone())),
+            (None, Some((days, source))) => match subject.days_from_peers(days) {
+                Some(days) => (Some(days), Source::Peer),
+                None => (Some(days), source),
+            },
+            (None, None) => (None, Source::Default),
+        };
+
+        // An explicit window lengthens a shorter history. Under a default one, the expired versions are kept out of sight.
+        let (history_days, history_source) = match (kept_by, chosen) {
+            (Some(resource), _) => (None, Source::Bucket(resource)),
+            (None, Some((days, class))) if !is_explicit || Some(days) >= recovery_days => {
+                (Some(days), class.map_or(Source::Site, |class| Source::Class(class.into())))
+            }
+            (None, None) if keeps_versions => (None, Source::Versioning),
+            (None, None) if recovery_days.is_none() => (None, Source::Default),
+            (None, _) => (recovery_days.filter(|days| *days != UNLIMITED_DAYS), Source::RecoveryWindow),
+        };
+
+        Effective {
+            recovery_days,
+            recovery_source,
+            is_explicit,
+            default_days: recovery_days.and(subject.default_days),
+            keeps_versions,
+            history_days,
+            history_source,
+            expires_earlier_history: chosen.is_some(),
+        }
     }
 
-    /// Returns the days of a bucket's recovery window.
+    /// Returns the days of the window that the site's resources give a bucket. A default window does not count.
     pub fn recovery_days(&self, bucket: &str, class: Option<&str>) -> Option<u32> {
         self.effective(Subject { bucket, class, ..Subject::default() }).recovery_days
     }
 
-    /// Lists the buckets that must have no recovery window.
+    /// Returns the days that a resource gives a bucket by name.
+    pub fn own_days(&self, bucket: &str) -> Option<u32> {
+        self.named.get(bucket)?.recovery.as_ref()?.days
+    }
+
+    /// Lists the buckets whose `recoveryWindow` is `none`.
     pub fn unprotected(&self) -> impl Iterator<Item = &String> {
         let has_none = |own: &Overrides| own.recovery.as_ref().is_some_and(|window| window.days.is_none());
         self.named.iter().filter(move |(_, own)| has_none(own)).map(|(bucket, _)| bucket)
@@ -241,6 +314,71 @@ mod tests {
         let named = windows.effective(subject);
         assert_eq!((named.recovery_days, named.history_days), (Some(30), None));
         assert_eq!(named.history_source, Source::Bucket(OWN.into()));
+    }
+
+    fn replicated(default_days: u32) -> Subject<'static> {
+        Subject { bucket: "named", is_replicated: true, default_days: Some(default_days), ..Subject::default() }
+    }
+
+    /// Returns the days of the recovery window and of the history.
+    fn days(windows: &Windows, subject: Subject<'_>) -> (Option<u32>, Option<u32>) {
+        let effective = windows.effective(subject);
+        (effective.recovery_days, effective.history_days)
+    }
+
+    #[test]
+    fn a_replicated_bucket_has_the_default_window_unless_its_site_has_chosen_a_length() {
+        let unset = Windows::default();
+        assert_eq!(days(&unset, replicated(DEFAULT_DAYS)), (Some(30), Some(30)));
+        assert_eq!(days(&unset, replicated(UNLIMITED_DAYS)), (Some(UNLIMITED_DAYS), None));
+        assert!(!unset.effective(replicated(DEFAULT_DAYS)).is_explicit);
+
+        assert_eq!(days(&site(None, window(Some(2))), replicated(UNLIMITED_DAYS)), (Some(2), Some(2)));
+        assert_eq!(days(&site(None, Overrides::default()), replicated(UNLIMITED_DAYS)), (Some(30), Some(30)));
+    }
+
+    #[test]
+    fn the_default_window_outlives_replication_and_only_then_can_be_ended() {
+        let former = Subject { is_replicated: false, ..replicated(DEFAULT_DAYS) };
+        assert_eq!(days(&Windows::default(), former), (Some(30), Some(30)));
+
+        let none = Windows { general: Vec::new(), ..site(None, window(None)) };
+        assert_eq!(days(&none, replicated(DEFAULT_DAYS)), (Some(30), Some(30)));
+        assert_eq!((none.effective(former).recovery_days, none.effective(former).default_days), (None, None));
+    }
+
+    #[test]
+    fn a_default_window_does_not_change_a_history_window_which_in_turn_limits_it() {
+        for (default_days, history_days, recovery_days) in
+            [(DEFAULT_DAYS, 1, 30), (DEFAULT_DAYS, 90, 30), (UNLIMITED_DAYS, 1, 30), (UNLIMITED_DAYS, 90, 90)]
+        {
+            let subject = Subject { shared_history_days: Some(history_days), ..replicated(default_days) };
+            assert_eq!(days(&Windows::default(), subject), (Some(recovery_days), Some(history_days)));
+        }
+    }
+
+    #[test]
+    fn only_the_history_window_of_a_class_expires_versions_that_were_asked_for() {
+        let windows = site(Some(90), Overrides::default());
+        let asked = Subject { keeps_versions: true, shared_history_days: Some(90), ..replicated(DEFAULT_DAYS) };
+        assert_eq!(days(&windows, asked), (Some(30), None));
+        assert_eq!(days(&windows, Subject { class: Some("gold"), ..asked }), (Some(60), None));
+        assert_eq!(days(&windows, Subject { class_history_days: Some(40), ..asked }), (Some(30), Some(40)));
+        assert_eq!(days(&windows, Subject { claimed_history_days: Some(3), ..asked }), (Some(30), Some(30)));
+    }
+
+    #[test]
+    fn the_length_from_a_peer_yields_to_a_local_one_and_never_limits_a_backup() {
+        let recovery_days = |windows: &Windows, default_days, peer_days, minimum_days| {
+            days(windows, Subject { peer_days, minimum_days, ..replicated(default_days) }).0.unwrap()
+        };
+        let of_site = site(None, Overrides::default());
+        assert_eq!(recovery_days(&of_site, DEFAULT_DAYS, Some(7), None), 7);
+        assert_eq!(recovery_days(&of_site, DEFAULT_DAYS, None, Some(7)), 30);
+        assert_eq!(recovery_days(&of_site, DEFAULT_DAYS, Some(7), Some(365)), 365);
+        assert_eq!(recovery_days(&of_site, UNLIMITED_DAYS, Some(7), None), 30);
+        assert_eq!(recovery_days(&Windows::default(), UNLIMITED_DAYS, Some(7), Some(365)), UNLIMITED_DAYS);
+        assert_eq!(recovery_days(&site(None, window(Some(2))), DEFAULT_DAYS, Some(7), Some(365)), 2);
     }
 
     #[test]

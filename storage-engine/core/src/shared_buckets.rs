@@ -3,9 +3,12 @@
 //! Each store has one `entry` per bucket name, which is a state-based CRDT. It tells a peer about the names in its `scope`
 //! through a `stream` of notices. `merge` compares two notices and says what to change, and `standing` says whether the two
 //! stores agree. `s3/src/bucket/sharing.rs` does the I/O, and replicators carry the messages (`request`).
+//! `flows` and `keep` describe what a bucket keeps, also if only a written rule replicates it.
 //!
 //! See `docs/design/site-replication.md`.
 pub mod entry;
+pub mod flows;
+pub mod keep;
 pub mod merge;
 pub mod notice;
 pub mod preview;
@@ -14,7 +17,11 @@ pub mod scope;
 pub mod standing;
 pub mod stream;
 
-pub use crate::recovery_window::{Effective, NamedWindow, Overrides, Source, Subject, Window, Windows};
+pub use crate::recovery_window::{
+    DEFAULT_DAYS, Effective, NamedWindow, Overrides, Source, Subject, UNLIMITED_DAYS, Window, Windows,
+};
+pub use flows::Flows;
+pub use keep::KeepSetting;
 pub use request::{Binding, BucketState, BucketStatus, OPERATION, PeerStatus, Request, Response, Status};
 pub use scope::{ClassScope, Scope};
 pub use stream::Message;

@@ -106,8 +106,8 @@ impl StoreNode {
         self.objects.sets.drives().iter().any(|drive| drive.health().offline.is_some())
     }
 
-    /// Creates a bucket and sets its quota. On an existing bucket, it also enables Object Lock, and versioning if that was
-    /// never set, where they are configured. Later changes by users stay.
+    /// Creates a bucket and sets its quota. On an existing bucket, it also enables Object Lock, and versioning if nobody has
+    /// asked for that yet, where they are configured. Later changes by users stay.
     async fn make_bucket(&self, bucket: &config::BucketSettings) -> Result<(), object::Error> {
         self.ensure_bucket(bucket).await?;
         let quota = Quota { bytes: bucket.quota_bytes, objects: bucket.quota_objects };
@@ -127,7 +127,7 @@ impl StoreNode {
             return made.map(|_| ());
         }
         let held = self.objects.buckets.bucket_to_read(name).await?;
-        if *versioning && held.versioning == Versioning::Unversioned {
+        if *versioning && (held.versioning == Versioning::Unversioned || held.is_versioning_automatic()) {
             self.objects.bucket_admin.set_versioning(name, Versioning::Enabled).await?;
         }
         if *object_lock && held.lock.is_none() {

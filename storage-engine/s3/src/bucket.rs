@@ -35,6 +35,9 @@ use storage_object::{BucketLock, DocumentKind, Error, Versioning};
 const REGION_WITHOUT_NAME: &str = "us-east-1";
 /// The region that the AWS CLI asks for if none is configured.
 const NO_REGION: &str = "aws-global";
+/// The request header with which GetBucketVersioning also reports versioning that nobody has asked for. It lacks the prefix
+/// `x-isthmus-`, which every release refuses.
+pub const ACTUAL_VERSIONING: &str = "x-actual-versioning";
 
 pub async fn create(handler: &S3Handler, request: S3Request<CreateBucketInput>) -> S3Result<CreateBucketOutput> {
     let S3Request { input, mut headers, extensions, .. } = request;
@@ -155,8 +158,11 @@ pub async fn versioning(
     request: S3Request<GetBucketVersioningInput>,
 ) -> S3Result<GetBucketVersioningOutput> {
     let bucket = handler.bucket_seen(&request.extensions, &request.input.bucket).await?;
+    // No client may be led to rely on old versions that a window will expire.
+    let is_hidden = bucket.is_versioning_automatic() && !request.headers.contains_key(ACTUAL_VERSIONING);
     let status = match bucket.versioning {
         Versioning::Unversioned => None,
+        Versioning::Enabled if is_hidden => None,
         Versioning::Enabled => Some(BucketVersioningStatus::from_static(BucketVersioningStatus::ENABLED)),
         Versioning::Suspended => Some(BucketVersioningStatus::from_static(BucketVersioningStatus::SUSPENDED)),
     };

@@ -28,6 +28,7 @@ pub mod catalogue;
 pub mod remote_upload;
 pub mod serving;
 
+pub use bucket::ACTUAL_VERSIONING;
 pub use bucket::form::{check_document, unsupported_lifecycle_element};
 pub use bucket::inventory::InventoryWriter;
 pub use bucket::provision;

@@ -1,5 +1,6 @@
 //! [`Notice`]: the state of one bucket name that a store sends to a peer, and what the notices of two stores allow.
 use super::entry::{Generations, Setting, SharedBucket, includes};
+use super::keep::KeepSetting;
 use super::scope::Rejection;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,6 +63,9 @@ pub struct Notice {
     /// Why the site gives no consent to the peer's bucket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejection: Option<Rejection>,
+    /// What the bucket keeps. A difference is merged, and is never a conflict. External stores and earlier releases send none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep: Option<KeepSetting>,
 }
 
 impl Notice {

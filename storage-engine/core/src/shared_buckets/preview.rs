@@ -64,11 +64,13 @@ pub struct OldVersions {
 pub struct WindowEffect {
     pub bucket: String,
     pub enables_versioning: bool,
-    /// For how long noncurrent versions stay.
+    /// For how long noncurrent versions stay, unless the bucket keeps them.
     pub days: u32,
+    /// Whether no window expires the old versions, because somebody has asked for versioning.
+    pub keeps_versions: bool,
     /// Whether the window leaves the bucket's earlier history alone.
     pub spares_history: bool,
-    /// `None` if the bucket's own lifecycle rules expire all noncurrent versions, so that the window expires none.
+    /// `None` if only the bucket's own lifecycle rules expire its noncurrent versions.
     pub old_versions: Option<OldVersions>,
     pub quota_bytes: Option<u64>,
     pub quota_objects: Option<u64>,

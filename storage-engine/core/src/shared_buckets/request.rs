@@ -1,4 +1,6 @@
 //! The requests of a replicator to its store, and their responses. They travel as JSON, so no name may change.
+use super::flows::Flows;
+use super::keep::KeepSetting;
 use super::preview::{ProposedWindows, WindowEffect};
 use super::scope::Scope;
 use super::stream::Message;
@@ -49,6 +51,13 @@ pub enum Request {
     ConfigureWindows { peers: BTreeMap<String, Vec<Scope>>, windows: Windows },
     /// Returns [`Response::Settings`] for a bucket.
     Settings { bucket: String },
+    /// Like [`Request::ConfigureWindows`], and gives every replicated bucket a default window. An older store refuses it.
+    ConfigureDefaults { peers: BTreeMap<String, Vec<Scope>>, windows: Windows, flows: Flows },
+    /// Returns [`Response::Keep`] for a bucket.
+    Keep { bucket: String },
+    /// Merges what a peer's bucket keeps, applies the result, and returns it as [`Response::Keep`]. Only a two-way peer that
+    /// shares settings `may_shorten` the window.
+    MergeKeep { bucket: String, theirs: KeepSetting, may_shorten: bool },
 }
 
 /// The response to a [`Request`].
@@ -64,6 +73,7 @@ pub enum Response {
     Buckets(Vec<String>),
     Effects(Vec<WindowEffect>),
     Settings(Effective),
+    Keep(KeepSetting),
 }
 
 /// The status of the buckets that a store shares with its peers.

@@ -39,7 +39,7 @@ pub struct Message {
     /// The answer to `leftovers`: the tombstones that the store has for them, as versions in Base64.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub purges: Vec<String>,
-    /// For the buckets in `notices` that have a recovery window, when it began. Earlier releases ignore it.
+    /// For the buckets in `notices` whose recovery window expires old versions, when it began. Earlier releases ignore it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     window_starts: BTreeMap<String, u64>,
 }

@@ -99,6 +99,8 @@ pub struct Limits {
 #[serde(default)]
 pub struct Declared {
     pub versioning: Option<bool>,
+    /// Whether the claim itself enables versioning. Otherwise only its class does, and a window may expire the old versions.
+    pub requests_versioning: bool,
     /// Enables Object Lock, and declares `retention` even if that is `None`.
     pub object_lock: bool,
     pub retention: Option<Retention>,

@@ -298,7 +298,9 @@ impl Expirer {
         at_once: usize,
         pass: &mut LifecyclePass,
     ) -> Result<bool, Error> {
-        if SetRules::read(&self.buckets, &self.tiers, bucket).await?.is_none_or(|now| now.stamp != set.stamp) {
+        // The end of a history window leaves no stamp.
+        let has_changed = |now: SetRules| now.stamp != set.stamp || now.rules.window_rule != set.rules.window_rule;
+        if SetRules::read(&self.buckets, &self.tiers, bucket).await?.is_none_or(has_changed) {
             return Ok(false);
         }
         let floors = self.feed.floors(bucket.id).await?;

@@ -17,7 +17,7 @@ use crate::metadata::bucket::document::DocumentKind;
 use crate::metadata::bucket::earlier_settings::{PastSettings, RISKY};
 use crate::metadata::bucket::kept::Kept;
 use crate::metadata::bucket::quota::Usage;
-use crate::metadata::bucket::state::{DAY_MILLIS, Sharing, StoredBucket};
+use crate::metadata::bucket::state::{DAY_MILLIS, RecoveryWindow, Sharing, StoredBucket};
 use crate::metadata::feed::unsent::is_unsent;
 use crate::metadata::system::document::is_race;
 use crate::pool::Sets;
@@ -30,6 +30,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use storage_core::shared_buckets::DEFAULT_DAYS;
 use storage_core::shared_buckets::entry::Setting;
 use storage_core::worker;
 use storage_model::record::{BucketId, Record};
@@ -95,7 +96,7 @@ impl Windows {
                 bytes: used.bytes,
                 limit_bytes: limit.bytes,
                 limit_versions: limit.objects,
-                is_at_limit: limit.is_reached_by(used),
+                is_at_limit: limit.is_reached_by(used) && !held.bucket.has_soft_limit,
                 complete_since_millis: window.map(|window| window.start_millis(now).max(earliest)),
             });
         }
@@ -155,21 +156,31 @@ impl Windows {
         let old = self.incarnation(name, incarnation).await?;
         let PastSettings { bucket, documents, .. } = self.buckets.settings_at(&old, as_of_millis).await?;
 
-        let Bucket { versioning, lock, quota, is_quota_managed, encryption, owner, .. } = bucket;
-        let bucket =
-            Bucket { lock, quota, is_quota_managed, encryption, owner, ..self.buckets.new_bucket(name, versioning) };
+        let Bucket { versioning, is_versioning_requested, lock, quota, is_quota_managed, encryption, owner, .. } =
+            bucket;
+        let empty = self.buckets.new_bucket(name, versioning);
+        let bucket = Bucket { is_versioning_requested, lock, quota, is_quota_managed, encryption, owner, ..empty };
         for stored in documents {
             self.buckets.swap_bucket_document(&bucket, &stored.document, stored.as_sent.as_ref(), None).await?;
         }
 
-        let Sharing { mut stamps, owner, window, recovery, team, .. } =
+        let Sharing { mut stamps, owner, window, recovery, default_days, lengths, declared_days, team, .. } =
             Arc::unwrap_or_clone(old.sharing.unwrap_or_default());
         if bucket.lock.is_none() {
             // With the stamp of a later Object Lock, peers would read that it was disabled, and refuse the bucket.
             stamps.remove(&Setting::Lock);
         }
-        let ids = [(bucket.id.0.as_simple().to_string(), 0)].into();
-        let sharing = Sharing { ids, stamps, owner, window, recovery, team, ..Sharing::default() };
+        let sharing = Sharing {
+            stamps,
+            owner,
+            window,
+            recovery,
+            default_days,
+            lengths,
+            declared_days,
+            team,
+            ..Sharing::alone(&bucket)
+        };
         let created = self.buckets.swap_shared_bucket(&bucket, &sharing, None).await;
         self.buckets.revivals.send_replace(());
         created.map_err(|error| if is_race(&error) { Error::BucketExists } else { error })
@@ -288,7 +299,9 @@ impl Windows {
     async fn forget_buckets(&self, name: &str, pass: &Pass) -> Result<(), Error> {
         debug_assert!(pass.next.is_none(), "only a whole pass knows which buckets are needed");
         for deleted in self.buckets.deleted(Some(name)).await? {
-            let until = deleted.deleted_millis + deleted.held.recovery_window().map_or(0, |window| window.millis());
+            // Without a time limit, a bucket stays for as long as its kept records do, so that empty ones do not pile up.
+            let days = |window: RecoveryWindow| if window.is_unlimited() { DEFAULT_DAYS } else { window.days };
+            let until = deleted.deleted_millis + u64::from(deleted.held.recovery_window().map_or(0, days)) * DAY_MILLIS;
             let has_expired = until < pass.begun_millis;
             let has_kept_records = pass.needed.contains(&deleted.held.bucket.id);
             if has_expired && !has_kept_records {

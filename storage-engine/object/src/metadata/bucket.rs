@@ -104,20 +104,29 @@ impl Buckets {
         owner: Option<String>,
         encryption: Option<DefaultEncryption>,
     ) -> Result<Bucket, Error> {
-        name::check(name)?;
-        let bucket = Bucket { lock, owner, encryption, ..self.new_bucket(name, versioning) };
-        match self.swap_bucket(name, None, Some(&to_content(&bucket, None, false))).await {
+        self.insert_bucket(Bucket { lock, owner, encryption, ..self.new_bucket(name, versioning) }).await
+    }
+
+    /// Creates a bucket that [`Self::new_bucket`] has begun.
+    pub async fn insert_bucket(&self, bucket: Bucket) -> Result<Bucket, Error> {
+        name::check(&bucket.name)?;
+        let content = to_content(&bucket, None, false);
+        let written = self.swap_bucket(&bucket.name, None, Some(&content)).await;
+        match written {
             Err(err) if is_race(&err) => Err(Error::BucketExists),
             written => written.map(|_| bucket),
         }
     }
 
+    /// Returns a bucket that is not stored yet. Its versioning, if it has any, counts as requested.
     pub fn new_bucket(&self, name: &str, versioning: Versioning) -> Bucket {
         Bucket {
             created_millis: self.system.sets.clock.now_millis(),
             id: BucketId(entropy::id()),
             name: name.to_owned(),
             versioning,
+            is_versioning_requested: versioning != Versioning::Unversioned,
+            has_soft_limit: false,
             lock: None,
             quota: Quota::default(),
             is_quota_managed: false,
@@ -158,6 +167,7 @@ impl Buckets {
                 return Err(Error::Conflict(why));
             }
             bucket.lock = Some(lock);
+            bucket.is_versioning_requested = true;
             Ok(())
         })
         .await
@@ -337,7 +347,11 @@ impl Buckets {
             change(&mut held.bucket)?;
             self.stamp_changes(&before, &mut held)?;
             Box::pin(self.keep_own_settings(&held)).await?;
-            match self.swap_bucket(name, Some(&held.order), Some(&held.content(false))).await {
+            let swapped = self.swap_bucket(name, Some(&held.order), Some(&held.content(false))).await;
+            if before.keeps_versions() != held.bucket.keeps_versions() {
+                self.lifecycles.forget(before.id);
+            }
+            match swapped {
                 Err(err) if is_race(&err) => {}
                 swapped => return swapped.map(|_| ()),
             }
@@ -354,6 +368,8 @@ const PREFIX: &str = "bucket/";
 /// The names of the fields in a bucket's system object.
 const ID: &str = "id";
 const VERSIONING: &str = "versioning";
+/// `true` or `false`. Earlier releases do not write it.
+const VERSIONING_REQUESTED: &str = "versioning_requested";
 const CREATED: &str = "created_millis";
 const MARKED: &str = "marked";
 const BUCKET_KEY: &str = "bucket_key";
@@ -363,6 +379,7 @@ const OWNER: &str = "owner";
 const PACKED_THROUGH: &str = "packed_through";
 const QUOTA_MANAGED: &str = "quota_managed";
 const SHARING: &str = "sharing";
+const SOFT_LIMIT: &str = "soft_limit";
 const USES_TIERS: &str = "uses_tiers";
 
 fn document_key(name: &str) -> String {
@@ -385,6 +402,7 @@ pub(crate) fn to_content(bucket: &Bucket, sharing: Option<&Sharing>, is_marked: 
     let mut fields = BTreeMap::from([
         (ID.to_owned(), bucket.id.0.to_string()),
         (VERSIONING.to_owned(), versioning.to_owned()),
+        (VERSIONING_REQUESTED.to_owned(), bucket.is_versioning_requested.to_string()),
         (CREATED.to_owned(), bucket.created_millis.to_string()),
     ]);
     let default = bucket.encryption.as_ref();
@@ -392,6 +410,7 @@ pub(crate) fn to_content(bucket: &Bucket, sharing: Option<&Sharing>, is_marked: 
         (MARKED, is_marked),
         (ONLY_HERE, bucket.is_only_here),
         (QUOTA_MANAGED, bucket.is_quota_managed),
+        (SOFT_LIMIT, bucket.has_soft_limit),
         (USES_TIERS, bucket.uses_tiers),
         (BUCKET_KEY, default.is_some_and(|default| default.uses_bucket_key)),
     ];
@@ -421,10 +440,12 @@ fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
     let encryption = document.content.encryption.clone();
     let packed_through = fields.get(PACKED_THROUGH).map(|bits| bits.parse().map(Hlc::from_bits));
     let migration = fields.get(MIGRATION).map(|text| serde_json::from_str(text).map(Arc::new));
-    let bucket = Bucket {
+    let mut bucket = Bucket {
         id: BucketId(Uuid::try_parse(field(ID)?).map_err(|_| broken(ID))?),
         name: document.key.strip_prefix(PREFIX).ok_or_else(|| broken("key"))?.to_owned(),
         versioning,
+        is_versioning_requested: fields.get(VERSIONING_REQUESTED).is_some_and(|text| text != "false"),
+        has_soft_limit: fields.contains_key(SOFT_LIMIT),
         lock: lock::from_fields(fields).map_err(broken)?,
         quota: quota::from_fields(fields).map_err(broken)?,
         encryption: encryption.map(|encryption| DefaultEncryption { encryption, uses_bucket_key }),
@@ -438,5 +459,20 @@ fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
     };
     let sharing = fields.get(SHARING).map(|json| serde_json::from_str::<Sharing>(json).map(Arc::new));
     let sharing = sharing.transpose().map_err(|_| broken(SHARING))?;
+    if !fields.contains_key(VERSIONING_REQUESTED) {
+        complete_earlier_bucket(&mut bucket, sharing.as_deref());
+    }
     Ok(StoredBucket { bucket, sharing, order: document.order.clone(), is_marked: fields.contains_key(MARKED) })
+}
+
+/// Fills in what earlier releases did not record, so that nothing begins to expire and no write is newly refused.
+fn complete_earlier_bucket(bucket: &mut Bucket, sharing: Option<&Sharing>) {
+    let has_history_window = sharing.is_some_and(|it| it.window.is_some());
+    let goes_on_expiring = has_history_window && bucket.lock.is_none() && bucket.migration.is_none();
+    bucket.is_versioning_requested = match bucket.versioning {
+        Versioning::Unversioned => false,
+        Versioning::Enabled => !goes_on_expiring,
+        Versioning::Suspended => true,
+    };
+    bucket.has_soft_limit = !bucket.is_only_here && sharing.is_none_or(|it| it.recovery.is_none());
 }

@@ -155,6 +155,7 @@ impl Quotas {
         if quota.for_recoverable().is_reached_by(kept)
             && !matches!(write, QuotaWrite::Restore { .. })
             && held.recovery_window().is_some()
+            && !held.bucket.has_soft_limit
         {
             return Err(Error::QuotaReached(format!(
                 "{0} keeps {1} bytes in {2} deleted versions for its recovery window, and the limit is twice its quota; \

@@ -112,7 +112,7 @@ impl BucketAdmin {
         self.buckets.swap_bucket(name, Some(&mark), None).await.map(drop)
     }
 
-    /// Enables or suspends versioning.
+    /// Enables or suspends versioning on somebody's request. From then on, no window expires the bucket's old versions.
     ///
     /// # Errors
     /// - [`Error::Conflict`] when suspending, if a change feed consumer or Object Lock requires versioning.
@@ -133,9 +133,19 @@ impl BucketAdmin {
                     check_unlocked(bucket)?;
                 }
                 bucket.versioning = versioning;
+                bucket.is_versioning_requested |= versioning != Versioning::Unversioned;
                 Ok(())
             })
             .await
+    }
+
+    /// Enables versioning because replication needs it, which does not count as a request.
+    pub async fn enable_versioning_automatically(&self, name: &str) -> Result<(), Error> {
+        let enable = |bucket: &mut Bucket| {
+            bucket.versioning = Versioning::Enabled;
+            Ok(())
+        };
+        self.buckets.change_bucket(name, enable).await
     }
 
     /// Checks that a bucket's versioning may be suspended.
@@ -146,7 +156,7 @@ impl BucketAdmin {
 
     async fn check_unreplicated(&self, bucket: &Bucket) -> Result<(), Error> {
         let name = &bucket.name;
-        if self.buckets.is_selected(name).await? {
+        if self.buckets.enforces_versioning(name).await? {
             return Err(Error::Conflict(format!(
                 "versioning of bucket {name} must stay enabled while a BucketClass or a SiteReplication selects it"
             )));

@@ -81,6 +81,7 @@ impl Provisioner {
         let mut settings = BucketSettings {
             id: id_of(&bucket),
             versioned: bucket.versioning == Versioning::Enabled,
+            is_versioning_automatic: !bucket.keeps_versions(),
             object_lock: bucket.lock.is_some(),
             owner: Some(self.owner(&bucket)),
             default_retention: setting::retention_of(&bucket),
@@ -172,7 +173,9 @@ impl Provisioner {
                 if id_of(&held) != *id {
                     return Err(Error::Conflict(format!("bucket {name} was deleted and created again; try again")));
                 }
-                (Some(held.clone()), Bucket { versioning: Versioning::Enabled, ..held })
+                let is_requested_at_source = source.versioned && !source.is_versioning_automatic;
+                let is_versioning_requested = held.is_versioning_requested || is_requested_at_source;
+                (Some(held.clone()), Bucket { versioning: Versioning::Enabled, is_versioning_requested, ..held })
             }
         };
         if change.is_dry_run { Ok(()) } else { Box::pin(setting::write(handler, held, wanted, documents)).await }

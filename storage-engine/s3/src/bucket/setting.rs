@@ -150,13 +150,14 @@ pub fn check_keys(handler: &S3Handler, bucket: &Bucket) -> Result<(), KeyError> 
     }
 }
 
-/// Returns a bucket, not yet stored, with the Object Lock and the default encryption of `source`.
+/// Returns a bucket, not yet stored, with the kind of versioning, the Object Lock and the default encryption of `source`.
 pub fn new_bucket(handler: &S3Handler, name: &str, source: &BucketSettings) -> Result<Bucket, Error> {
     let parse = |it| parse_retention(it).map_err(|_| Error::Invalid(format!("invalid default retention: {it:?}")));
     let default_retention = source.default_retention.as_ref().map(parse).transpose()?;
     let lock = source.object_lock.then_some(BucketLock { default_retention });
     let encryption = source.default_encryption.as_ref().map(parse_encryption);
-    let bucket = Bucket { lock, encryption, ..handler.objects.buckets.new_bucket(name, Versioning::Enabled) };
+    let empty = handler.objects.buckets.new_bucket(name, Versioning::Enabled);
+    let bucket = Bucket { is_versioning_requested: !source.is_versioning_automatic, lock, encryption, ..empty };
     let invalid = |why| Error::Invalid(format!("cannot set the default encryption of bucket {name}: {why}"));
     check_keys(handler, &bucket).map(|()| bucket).map_err(invalid)
 }
@@ -169,13 +170,19 @@ pub async fn write(
     mut documents: Vec<(DocumentKind, Option<String>)>,
 ) -> Result<(), Error> {
     let objects = &handler.objects;
-    let Bucket { name, versioning, lock, owner, encryption, quota, .. } = wanted;
+    let Bucket { name, versioning, is_versioning_requested, lock, owner, encryption, quota, .. } = wanted;
     let held = match held {
         Some(held) => held,
-        None => objects.buckets.make_bucket(&name, versioning, lock, owner, encryption.clone()).await?,
+        None => {
+            let empty = objects.buckets.new_bucket(&name, versioning);
+            let bucket = Bucket { is_versioning_requested, lock, owner, encryption: encryption.clone(), ..empty };
+            objects.buckets.insert_bucket(bucket).await?
+        }
     };
-    if held.versioning != versioning {
+    if is_versioning_requested && (held.versioning != versioning || !held.is_versioning_requested) {
         objects.bucket_admin.set_versioning(&name, versioning).await?;
+    } else if versioning == Versioning::Enabled && held.versioning != versioning {
+        objects.bucket_admin.enable_versioning_automatically(&name).await?;
     }
     if let Some(lock) = lock.filter(|lock| held.lock != Some(*lock)) {
         objects.buckets.set_lock(&name, lock).await?;

@@ -69,13 +69,22 @@ impl BucketSharing {
             Request::PreviewWindows { windows, named } => {
                 Box::pin(preview::effects(&self.rounds, &windows, named)).await.map(Response::Effects)
             }
-            Request::Configure { peers } => self.run(Input::Scopes(peers, Windows::default())).await,
-            Request::ConfigureRecovery { peers, windows } => self.run(Input::Scopes(peers, windows.into())).await,
-            Request::ConfigureWindows { peers, windows } => self.run(Input::Scopes(peers, windows)).await,
+            Request::Configure { peers } => self.run(Input::Scopes(peers, Windows::default(), None)).await,
+            Request::ConfigureRecovery { peers, windows } => self.run(Input::Scopes(peers, windows.into(), None)).await,
+            Request::ConfigureWindows { peers, windows } => self.run(Input::Scopes(peers, windows, None)).await,
+            Request::ConfigureDefaults { peers, windows, flows } => {
+                self.run(Input::Scopes(peers, windows, Some(flows))).await
+            }
             _ if !self.rounds.state.lock().is_configured => Ok(Response::Unconfigured),
             Request::Settings { bucket } => {
                 let local = local::Local::read(&self.rounds.handler, &bucket).await?;
                 self.rounds.case(local).settings().map(Response::Settings)
+            }
+            Request::Keep { bucket } => self.keep_setting(&bucket).await,
+            Request::MergeKeep { bucket, theirs, may_shorten } => {
+                let buckets = &self.rounds.handler.objects.buckets;
+                Box::pin(buckets.merge_keep_setting(&bucket, &theirs, may_shorten)).await?;
+                self.keep_setting(&bucket).await
             }
             Request::Resolve { bucket, merge_with } => self.run(Input::Resolve { bucket, merge_with }).await,
             Request::Restore { bucket, peer, origin } => self.run(Input::Restore { bucket, peer, origin }).await,
@@ -114,6 +123,14 @@ impl BucketSharing {
                 self.clear(&peer, &buckets, is_sending, wait_millis).await
             }
         }
+    }
+
+    /// Returns what a bucket keeps, once its windows reflect that.
+    async fn keep_setting(&self, bucket: &str) -> Result<Response, Error> {
+        if self.rounds.has_work() {
+            self.run(Input::Nothing).await?;
+        }
+        Ok(Response::Keep(self.rounds.handler.objects.buckets.stored_bucket(bucket).await?.keep_setting()))
     }
 
     /// Runs a round. It finishes even if the caller goes away, because it has taken its work from the queues.

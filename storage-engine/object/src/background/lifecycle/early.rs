@@ -1,10 +1,11 @@
 //! Frees the noncurrent versions that only a recovery window holds, by expiring them now.
 //!
-//! Like any expiry, that stays at this site. It spares the history from before the window, what the bucket's own rules or a longer
-//! history window keep, and what a peer has yet to get.
+//! Like any expiry, that stays at this site. It spares the versions that were asked for, the history from before the window, what
+//! the bucket's own rules or a longer history window keep, and what a peer has yet to get.
 use super::removal::{Removed, Remover};
 use super::{AT_ONCE, Lifecycles, Place, SetRules};
 use crate::background::recovery_window::{FreeOld, FreedOld};
+use crate::metadata::bucket::state::DAY_MILLIS;
 use crate::metadata::feed::floors::Floors;
 use crate::request::writer::{Keeping, VersionWriter};
 use crate::{Bucket, Error};
@@ -22,14 +23,16 @@ impl Lifecycles {
         let mut freed = FreedOld::default();
         let Some(held) = self.buckets.current(&name).await? else { return Ok(freed) };
         let Some(window) = held.recovery_window() else { return Ok(freed) };
-        let (bucket, limit) = (&held.bucket, held.history_limit().filter(|limit| limit.days <= window.days));
-        let Some(SetRules { rules, .. }) = SetRules::with_window(&self.buckets, &self.tiers, bucket, limit).await?
+        let Some(limit) = held.history_limit().filter(|limit| limit.days <= window.days) else { return Ok(freed) };
+        let bucket = &held.bucket;
+        let Some(SetRules { rules, .. }) =
+            SetRules::with_window(&self.buckets, &self.tiers, bucket, Some(limit)).await?
         else {
             return Ok(freed);
         };
         let Some(window_rule) = rules.window_rule else { return Ok(freed) };
 
-        let until_millis = before_millis.saturating_add(window.millis());
+        let until_millis = before_millis.saturating_add(u64::from(limit.days) * DAY_MILLIS);
         let mut page = self.due_page(bucket.id, &rules, None, place.as_ref(), until_millis, &mut |_| {}).await?;
         page.due.retain(|due| due.fate == Fate::Purge && due.rule == Some(window_rule));
         let late = self.held_keys(bucket, &page.due).await?;

@@ -61,7 +61,7 @@ pub enum Response {
 pub struct Recoverable {
     pub bucket: String,
     pub is_deleted: bool,
-    /// The recovery window, or `None` if it was removed.
+    /// The recovery window, which may be `UNLIMITED_DAYS`, or `None` if it was removed.
     pub days: Option<u32>,
     pub versions: u64,
     pub bytes: u64,

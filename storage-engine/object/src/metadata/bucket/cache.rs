@@ -181,6 +181,8 @@ mod tests {
                 id: BucketId::SYSTEM,
                 name: "abc".into(),
                 versioning: Versioning::Enabled,
+                is_versioning_requested: true,
+                has_soft_limit: false,
                 lock: None,
                 quota: Quota::default(),
                 is_quota_managed: false,

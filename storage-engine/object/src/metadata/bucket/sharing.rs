@@ -10,6 +10,7 @@ use crate::{Bucket, DocumentKind, Error};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use storage_core::shared_buckets::KeepSetting;
 use storage_core::shared_buckets::entry::{Generations, Setting, tombstones_for, trim, union};
 use storage_model::record::BucketId;
 use storage_model::version::{Hlc, Order};
@@ -108,8 +109,32 @@ impl Buckets {
         swapped.map(drop)
     }
 
+    /// Merges what a peer's copy of a bucket keeps. It writes nothing if that adds nothing.
+    pub async fn merge_keep_setting(&self, name: &str, theirs: &KeepSetting, may_shorten: bool) -> Result<(), Error> {
+        for _ in 0..RACES_MAX {
+            let held = self.stored_bucket(name).await?;
+            let before = held.sharing.as_deref().cloned().unwrap_or_else(|| Sharing::alone(&held.bucket));
+            let (mut bucket, mut sharing) = (held.bucket.clone(), before.clone());
+            sharing.merge_keep_setting(&mut bucket, theirs, may_shorten);
+            if bucket == held.bucket && sharing == before {
+                return Ok(());
+            }
+            match Box::pin(self.swap_shared_bucket(&bucket, &sharing, Some(&held.order))).await {
+                Err(error) if is_race(&error) => {}
+                swapped => return swapped,
+            }
+        }
+        Err(Error::unavailable(format!("bucket {name} is being modified concurrently; retry the request")))
+    }
+
+    /// Whether site replication or an explicit recovery window keeps the bucket's versioning enabled.
+    pub(crate) async fn enforces_versioning(&self, name: &str) -> Result<bool, Error> {
+        let sharing = self.current(name).await?.and_then(|held| held.sharing);
+        Ok(sharing.is_some_and(|sharing| sharing.is_selected || sharing.has_explicit_window()))
+    }
+
     /// Whether site replication or a recovery window selects the bucket.
-    pub(crate) async fn is_selected(&self, name: &str) -> Result<bool, Error> {
+    async fn is_selected(&self, name: &str) -> Result<bool, Error> {
         let sharing = self.current(name).await?.and_then(|held| held.sharing);
         Ok(sharing.is_some_and(|sharing| sharing.is_selected || sharing.recovery.is_some()))
     }

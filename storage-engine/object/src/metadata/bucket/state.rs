@@ -7,8 +7,9 @@ use crate::{BucketLock, Error, Protection};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_core::shared_buckets::Effective;
 use storage_core::shared_buckets::entry::{Generations, Register, Setting};
+use storage_core::shared_buckets::keep::Lengths;
+use storage_core::shared_buckets::{Effective, KeepSetting, Subject, UNLIMITED_DAYS};
 use storage_core::team_buckets::Team;
 use storage_model::record::BucketId;
 use storage_model::version::guard::Retention;
@@ -28,6 +29,11 @@ pub struct Bucket {
     pub id: BucketId,
     pub name: String,
     pub versioning: Versioning,
+    /// Whether anybody has asked for versioning. Otherwise only replication or a recovery window has enabled it, if anything.
+    pub is_versioning_requested: bool,
+    /// Whether the bucket accepts writes however much its recovery window keeps, because it was replicated without a window
+    /// under an earlier release. That ends when a resource sets a length.
+    pub has_soft_limit: bool,
     /// The Object Lock configuration, if it is enabled. Versioning is then enabled too.
     pub lock: Option<BucketLock>,
     pub quota: Quota,
@@ -84,6 +90,15 @@ pub struct Sharing {
     pub window: Option<HistoryWindow>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryWindow>,
+    /// The default window of the bucket's replication, which stays when that ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub default_days: Option<u32>,
+    /// The lengths that this site and its peers have given the bucket's own window.
+    #[serde(skip_serializing_if = "Lengths::is_empty")]
+    pub lengths: Lengths,
+    /// The length that this site's resources last gave the bucket by name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declared_days: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<Team>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -100,10 +115,60 @@ pub struct Sharing {
 }
 
 impl Sharing {
+    /// Returns the state of a bucket that no other site has.
+    pub fn alone(bucket: &Bucket) -> Sharing {
+        Sharing { ids: [(bucket.id.0.as_simple().to_string(), 0)].into(), ..Sharing::default() }
+    }
+
+    /// Returns the stored facts that decide the bucket's windows.
+    pub fn subject<'a>(&self, bucket: &'a Bucket) -> Subject<'a> {
+        Subject {
+            bucket: &bucket.name,
+            claimed_history_days: self.claimed_days(),
+            keeps_versions: bucket.keeps_versions(),
+            default_days: self.default_days,
+            peer_days: self.lengths.days(),
+            minimum_days: self.lengths.minimum_days(),
+            ..Subject::default()
+        }
+    }
+
+    /// Records the length that this site's resources give the bucket by name, as a write of `site` if it has changed.
+    pub fn declare_days(&mut self, days: Option<u32>, site: &str, now: Hlc) {
+        if self.declared_days != days {
+            self.declared_days = days;
+            self.lengths.write(site, days, now.bits());
+        }
+    }
+
+    /// Merges what a peer's copy of the bucket keeps. The windows follow with the next [`Self::set_windows`].
+    pub fn merge_keep_setting(&mut self, bucket: &mut Bucket, theirs: &KeepSetting, may_shorten: bool) {
+        let lengths = std::mem::take(&mut self.lengths);
+        let mut merged = KeepSetting { is_versioning_requested: bucket.is_versioning_requested, lengths };
+        merged.merge(theirs, may_shorten);
+        bucket.is_versioning_requested = merged.is_versioning_requested;
+        self.lengths = merged.lengths;
+    }
+
     /// Gives the bucket its effective windows.
-    pub fn set_windows(&mut self, effective: &Effective, now: Hlc) {
+    pub fn set_windows(&mut self, bucket: &mut Bucket, effective: &Effective, now: Hlc) {
+        bucket.is_versioning_requested |= effective.keeps_versions;
+        if effective.is_explicit {
+            bucket.versioning = Versioning::Enabled;
+            bucket.has_soft_limit = false;
+        }
+
+        self.default_days = effective.default_days;
         self.set_recovery(effective.recovery_days, now);
+        if let Some(window) = &mut self.recovery {
+            window.is_default = !effective.is_explicit;
+        }
         self.set_history(effective.history_days, !effective.expires_earlier_history, now);
+    }
+
+    /// Whether a resource of this site gives the bucket a recovery window.
+    pub fn has_explicit_window(&self) -> bool {
+        self.recovery.is_some_and(|window| !window.is_default)
     }
 
     /// Sets the recovery window for what is removed from now on.
@@ -120,8 +185,10 @@ impl Sharing {
         }
 
         let since_millis = self.recovery.map_or(now.millis(), |window| window.start_millis(now.millis()));
-        let began = Some(self.recovery.map_or(now, RecoveryWindow::began).bits());
-        self.recovery = days.map(|days| RecoveryWindow { days, since_millis, began });
+        // What a backup has kept without a time limit must not all expire when it gets one.
+        let limited = self.recovery.filter(|window| !window.is_unlimited());
+        let began = Some(limited.map_or(now, RecoveryWindow::began).bits());
+        self.recovery = days.map(|days| RecoveryWindow { days, since_millis, began, is_default: false });
     }
 
     /// Lets the recovery window of a new copy expire the same versions as that of its source, which began at `start`.
@@ -178,10 +245,22 @@ pub struct HistoryLimit {
 }
 
 impl StoredBucket {
+    /// Returns what the bucket keeps, for its peers.
+    pub fn keep_setting(&self) -> KeepSetting {
+        let lengths = self.sharing.as_ref().map(|sharing| sharing.lengths.clone()).unwrap_or_default();
+        KeepSetting { is_versioning_requested: self.bucket.keeps_versions(), lengths }
+    }
+
     /// Returns what the bucket's history window expires, if it has one.
     pub fn history_limit(&self) -> Option<HistoryLimit> {
         let sharing = self.sharing.as_ref()?;
         let window = sharing.window?;
+
+        // A request for versioning ends the expiry at once, even if no replicator is running to remove the window.
+        let may_be_of_class = sharing.team.is_some() && !window.is_implied;
+        if self.bucket.keeps_versions() && !may_be_of_class {
+            return None;
+        }
 
         let protected = sharing.recovery.filter(|_| window.is_implied).map(RecoveryWindow::began);
         let migrated = self.bucket.migration.as_ref().map(|migration| migration.end());
@@ -204,12 +283,19 @@ pub struct RecoveryWindow {
     /// The HLC at which a window of any length began to cover the bucket. Release 0.3 does not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     began: Option<u64>,
+    /// Whether the bucket has the window only because it is or was replicated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_default: bool,
 }
 
 impl RecoveryWindow {
     /// Returns when a window of any length began to cover the bucket, here or at the site that the bucket came from.
     pub fn began(self) -> Hlc {
         self.began.map_or(Hlc::from_millis(self.since_millis), Hlc::from_bits)
+    }
+
+    pub(crate) fn is_unlimited(self) -> bool {
+        self.days == UNLIMITED_DAYS
     }
 
     pub(crate) fn millis(self) -> u64 {
@@ -223,6 +309,16 @@ impl RecoveryWindow {
 }
 
 impl Bucket {
+    /// Whether the old versions stay until a lifecycle rule removes them, as on S3.
+    pub fn keeps_versions(&self) -> bool {
+        self.is_versioning_requested || self.lock.is_some()
+    }
+
+    /// Whether versioning is enabled although nobody has asked for it, so that a window may expire the old versions.
+    pub fn is_versioning_automatic(&self) -> bool {
+        self.versioning == Versioning::Enabled && !self.keeps_versions()
+    }
+
     /// Whether another store is the authority for the bucket's objects, so that the local ones are only a copy.
     pub fn is_migrating(&self) -> bool {
         self.migration.as_ref().is_some_and(|migration| migration.is_active())

@@ -19,6 +19,38 @@ async fn one_of_many_creators_makes_the_bucket() {
 }
 
 #[tokio::test]
+async fn a_bucket_of_an_earlier_release_goes_on_as_it_did() {
+    let set = Set::new();
+    let objects = set.start();
+    let now = objects.clock.present();
+    let mut with_history = Sharing::default();
+    with_history.set_window(Some(7), now);
+    let mut with_recovery = with_history.clone();
+    with_recovery.set_recovery(Some(7), now);
+
+    let replicated = Bucket { is_only_here: false, ..objects.buckets.new_bucket("abc", ON) };
+    let locked = Bucket { lock: Some(BucketLock::default()), ..replicated.clone() };
+    let local = objects.buckets.new_bucket("abc", Versioning::Unversioned);
+    let mut seen = None;
+    for (bucket, sharing, expected) in [
+        (&replicated, None, (true, None, true)),
+        (&replicated, Some(&with_history), (false, Some(7), true)),
+        (&replicated, Some(&with_recovery), (false, Some(7), false)),
+        (&locked, Some(&with_recovery), (true, None, false)),
+        (&local, None, (false, None, false)),
+    ] {
+        let mut content = to_content(bucket, sharing, false);
+        content.fields.remove(VERSIONING_REQUESTED);
+        let written = objects.buckets.swap_bucket("abc", seen.as_ref(), Some(&content)).await.unwrap();
+        seen = Some(written);
+
+        let held = objects.buckets.stored_bucket("abc").await.unwrap();
+        let history_days = held.history_limit().map(|limit| limit.days);
+        assert_eq!((held.bucket.keeps_versions(), history_days, held.bucket.has_soft_limit), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_cached_list_shows_every_change() {
     let set = Set::new();
     let objects = set.start();

@@ -33,7 +33,9 @@ pub(super) async fn apply(handler: &S3Handler, wanted: &BucketMirror) -> Result<
 
     let quota = existing.as_ref().unwrap_or(&bucket).quota;
     let bytes = wanted.quota_bytes.map_or(quota.bytes, |bytes| (bytes > 0).then_some(bytes));
-    let bucket = Bucket { versioning: wanted.versioning(), quota: Quota { bytes, ..quota }, ..bucket };
+    let versioning = wanted.versioning();
+    let is_versioning_requested = versioning != Versioning::Unversioned;
+    let bucket = Bucket { versioning, is_versioning_requested, quota: Quota { bytes, ..quota }, ..bucket };
     let mut changed = Vec::new();
     for (kind, text) in documents {
         let held = if existing.is_some() { objects.buckets.bucket_document(name, kind).await? } else { None };

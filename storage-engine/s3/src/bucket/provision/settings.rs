@@ -12,6 +12,10 @@ pub struct BucketSettings {
     /// The unique ID of the bucket. A bucket that is deleted and created again gets a new one.
     pub id: String,
     pub versioned: bool,
+    /// Whether nobody has asked for versioning, so that a window may expire the old versions. External stores and earlier
+    /// releases do not say so.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_versioning_automatic: bool,
     pub object_lock: bool,
     /// The bucket's owner. `None` if the store's release is too old to report it; the fields after this one are then unset
     /// too.
@@ -97,7 +101,7 @@ storage_core::word_enum! {
     pub const ALL;
 }
 
-/// Creates a bucket or changes an existing one. Versioning is enabled in both cases.
+/// Creates a bucket or changes an existing one. Versioning is enabled in both cases, and is of the same kind as in `source`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BucketChange {

@@ -101,6 +101,7 @@ fn plan(handler: &S3Handler, claim: &Claim, local: &Local) -> Result<Change, Err
     } else if versioning == Some(false) && bucket.versioning == Versioning::Enabled {
         bucket.versioning = Versioning::Suspended;
     }
+    bucket.is_versioning_requested |= claim.settings.requests_versioning || bucket.versioning == Versioning::Suspended;
 
     let mut texts = declared_values(claim, &bucket)?;
     let declared = texts.keys().copied().collect();

@@ -13,7 +13,7 @@ use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
 use storage_core::shared_buckets::merge::{self, Step, Usage};
 use storage_core::shared_buckets::notice::{Notice, Obstacle};
 use storage_core::shared_buckets::scope::{self, Rejection, Scope};
-use storage_core::shared_buckets::{Effective, Source, Subject, Windows};
+use storage_core::shared_buckets::{Effective, Flows, KeepSetting, Source, Subject, Windows};
 use storage_core::team_buckets::{ClassTerms, Classes};
 use storage_model::version::Hlc;
 use storage_object::audit::deletes::DeleteAuthor;
@@ -29,6 +29,7 @@ pub struct Case {
     pub local: Arc<Local>,
     pub peers: Vec<PeerCase>,
     pub windows: Arc<Windows>,
+    pub flows: Option<Arc<Flows>>,
     pub classes: Arc<Classes>,
     /// The store's own use of the bucket, such as the audit log, which keeps it from being shared.
     pub purpose: Option<&'static str>,
@@ -96,39 +97,53 @@ impl Case {
             .or(is_for_reports.then_some("it receives inventory reports; include it by name to replicate it"))
     }
 
-    fn scopes(&self) -> Vec<&Scope> {
-        self.peers.iter().filter_map(|peer| peer.scope.as_deref()).filter(|it| self.skip_reason(it).is_none()).collect()
+    /// Returns the scopes that share the bucket, each with the name of its peer.
+    fn scopes(&self) -> Vec<(&str, &Scope)> {
+        let all = self.peers.iter().filter_map(|peer| Some((peer.name.as_str(), peer.scope.as_deref()?)));
+        all.filter(|(_, scope)| self.skip_reason(scope).is_none()).collect()
     }
 
-    /// Returns the windows of the bucket. `shared_history_days` is the history window of the scopes that share it.
-    fn effective(&self, sharing: &Sharing, bucket: &SharedBucket, shared_history_days: Option<u32>) -> Effective {
-        let class = bucket.team().map(|team| team.class);
-        let subject = Subject {
-            bucket: &self.local.name,
-            class: class.as_deref(),
-            saved_class_window: class_terms(&self.classes, bucket).and_then(|class| class.window.as_ref()),
-            claimed_history_days: sharing.claimed_days(),
-            shared_history_days,
-        };
-
+    /// Whether the bucket can have a recovery window. Those of the audit log, a drill or a migration cannot.
+    fn may_have_window(&self) -> bool {
         let is_migrating = self.local.stored.held.as_ref().is_some_and(|held| held.bucket.is_migrating());
-        if self.purpose.is_some() || is_migrating {
-            return Windows::default().effective(Subject { saved_class_window: None, ..subject });
-        }
-        self.windows.effective(subject)
+        self.purpose.is_none() && !is_migrating
     }
 
-    fn shared_history_days(&self) -> Option<u32> {
-        self.scopes().iter().filter_map(|scope| scope.history_days).max()
+    /// Returns the windows of the bucket, whose settings are `shared`.
+    fn effective(&self, bucket: &Bucket, sharing: &Sharing, shared: &SharedBucket) -> Effective {
+        let class = shared.team().map(|team| team.class);
+        let scopes = if sharing.is_selected { self.scopes() } else { Vec::new() };
+        let history_days = |is_of_class: bool| {
+            let meant = scopes.iter().filter(|(_, scope)| scope.class.is_some() == is_of_class);
+            meant.filter_map(|(_, scope)| scope.history_days).max()
+        };
+        let subject = Subject {
+            class: class.as_deref(),
+            class_history_days: history_days(true),
+            shared_history_days: history_days(false),
+            ..sharing.subject(bucket)
+        };
+        if !self.may_have_window() {
+            return Windows::default().effective(Subject { default_days: None, ..subject });
+        }
+
+        let consents = Vec::from_iter(scopes.iter().map(|(peer, scope)| (*peer, scope.consent())));
+        let is_versioned = bucket.versioning == Versioning::Enabled;
+        let of_flows = self.flows.as_ref().and_then(|flows| flows.default_days(&bucket.name, is_versioned, &consents));
+        self.windows.effective(Subject {
+            saved_class_window: class_terms(&self.classes, shared).and_then(|class| class.window.as_ref()),
+            is_replicated: of_flows.is_some(),
+            default_days: of_flows.or(subject.default_days),
+            ..subject
+        })
     }
 
     /// Returns the settings that apply to the bucket. A lifecycle rule for all of its old versions replaces the history window.
     pub fn settings(&self) -> Result<Effective, Error> {
         let local = &self.local;
-        let bucket = local.notice.bucket.as_ref().ok_or_else(|| Error::NoSuchBucket(local.name.clone()))?;
-        let sharing = local.sharing().cloned().unwrap_or_default();
-        let shared_history_days = if sharing.is_selected { self.shared_history_days() } else { None };
-        let mut effective = self.effective(&sharing, bucket, shared_history_days);
+        let found = local.notice.bucket.as_ref().zip(local.stored.held.as_ref());
+        let (shared, held) = found.ok_or_else(|| Error::NoSuchBucket(local.name.clone()))?;
+        let mut effective = self.effective(&held.bucket, &local.sharing().cloned().unwrap_or_default(), shared);
 
         let text = local.stored.documents.get(&DocumentKind::Lifecycle).and_then(|it| it.document.text.as_deref());
         // The lifecycle worker reports rules that cannot be parsed. They must not hide the recovery window.
@@ -140,21 +155,43 @@ impl Case {
         Ok(effective)
     }
 
-    fn set_windows(
-        &self,
-        handler: &S3Handler,
-        sharing: &mut Sharing,
-        bucket: &SharedBucket,
-        shared_history_days: Option<u32>,
-    ) {
-        sharing.is_strict = class_terms(&self.classes, bucket).is_some_and(|class| class.is_strict);
-        sharing.set_windows(&self.effective(sharing, bucket, shared_history_days), handler.objects.clock.present());
+    /// Applies what this site and its peers want the bucket to keep.
+    fn set_windows(&self, handler: &S3Handler, bucket: &mut Bucket, sharing: &mut Sharing, shared: &SharedBucket) {
+        let now = handler.objects.clock.present();
+        sharing.is_strict = class_terms(&self.classes, shared).is_some_and(|class| class.is_strict);
+
+        // The local length comes first, so that it does not replace one of which its author knew nothing.
+        sharing.declare_days(self.windows.own_days(&bucket.name), handler.objects.origin().as_str(), now);
+        for (theirs, may_shorten) in self.peers.iter().filter_map(|peer| self.kept_at(peer, shared)) {
+            sharing.merge_keep_setting(bucket, &theirs, may_shorten);
+        }
+        let effective = self.effective(bucket, sharing, shared);
+        sharing.set_windows(bucket, &effective, now);
 
         // Otherwise a new or rebuilt site would keep for ever what its peers are about to expire.
         let is_new_copy = self.local.stored.held.is_none();
         if is_new_copy && let Some(start) = self.window_start_at_peers() {
             sharing.inherit_window_start(start);
         }
+    }
+
+    /// Returns what a peer's copy of the `shared` bucket keeps, if that counts here, and whether it may shorten the window.
+    fn kept_at(&self, peer: &PeerCase, shared: &SharedBucket) -> Option<(KeepSetting, bool)> {
+        let theirs = peer.theirs.as_deref()?;
+        let copy = theirs.bucket.as_ref().filter(|copy| copy.is_same(shared))?;
+        let agreed = self.notice(peer).agreed(theirs);
+
+        // An archive has a say only when a bucket is restored from it.
+        let is_joining = self.local.notice.bucket.as_ref().is_none_or(|own| !own.is_same(copy));
+        let setting = match &theirs.keep {
+            Some(setting) if agreed.receives || is_joining => setting.clone(),
+            // Somebody may have asked for versioning there, unless the peer says that its window expires the old versions.
+            None if is_joining => {
+                KeepSetting { is_versioning_requested: peer.window_start.is_none(), ..KeepSetting::default() }
+            }
+            _ => return None,
+        };
+        Some((setting, agreed.sends && agreed.receives && agreed.settings))
     }
 
     /// Returns since when every peer that has the bucket has had a recovery window for it.
@@ -167,8 +204,8 @@ impl Case {
     fn change(&self, handler: &S3Handler, wanted: &SharedBucket) -> Change {
         let (objects, local) = (&handler.objects, &self.local);
         let held = local.stored.held.as_ref().map(|held| held.bucket.clone());
-        let bucket = held.unwrap_or_else(|| objects.buckets.new_bucket(&local.name, Versioning::Enabled));
-        let bucket = Bucket { versioning: Versioning::Enabled, is_only_here: false, ..bucket };
+        let bucket = held.unwrap_or_else(|| objects.buckets.new_bucket(&local.name, Versioning::Unversioned));
+        let mut bucket = Bucket { versioning: Versioning::Enabled, is_only_here: false, ..bucket };
         let declared_at =
             self.peers.iter().filter_map(|peer| Some((peer.name.clone(), self.declared_at(peer, wanted)?)));
         let mut sharing = Sharing {
@@ -177,7 +214,7 @@ impl Case {
             declared_at: declared_at.collect(),
             ..local.sharing().cloned().unwrap_or_default()
         };
-        self.set_windows(handler, &mut sharing, wanted, self.shared_history_days());
+        self.set_windows(handler, &mut bucket, &mut sharing, wanted);
         Change::new(handler, local, bucket, sharing, wanted)
     }
 
@@ -284,7 +321,7 @@ impl Case {
         let local = &self.local;
         let Some((own, held)) = local.notice.bucket.as_ref().zip(local.stored.held.as_ref()) else { return Ok(false) };
         let was_shared = held.sharing.is_some() && !held.bucket.is_only_here;
-        let is_selected = self.scopes().iter().any(|scope| scope.sends || was_shared);
+        let is_selected = self.scopes().iter().any(|(_, scope)| scope.sends || was_shared);
         if is_selected && !own.is_deleted(&local.notice.tombstones) {
             let mut wanted = own.clone();
             // No claim would close such a copy when its class stops allowing public access.
@@ -303,9 +340,8 @@ impl Case {
         let stays_here =
             class_terms(&self.classes, own).is_some_and(|it| !it.has_peers && (it.is_strict || !was_shared));
         let mut sharing = Sharing { is_selected: false, stays_here, declared_at: BTreeMap::new(), ..before.clone() };
-        self.set_windows(handler, &mut sharing, own, None);
-        let versioning = if sharing.recovery.is_some() { Versioning::Enabled } else { held.bucket.versioning };
-        let bucket = Bucket { versioning, ..held.bucket.clone() };
+        let mut bucket = held.bucket.clone();
+        self.set_windows(handler, &mut bucket, &mut sharing, own);
         if sharing == before && bucket == held.bucket {
             return Ok(false);
         }

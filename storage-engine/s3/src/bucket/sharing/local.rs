@@ -32,6 +32,7 @@ impl Local {
         notice.declared.extend(handler.objects.quotas.is_quota_declared(name).then_some(Setting::Quota));
         if let Some(held) = &stored.held {
             notice.local_id = held.bucket.id.0.as_simple().to_string();
+            notice.keep = Some(held.keep_setting());
             notice.claimed = held.claim().map(|claim| claim.declared.clone());
             notice.declared.extend(notice.claimed.iter().flatten().copied());
             notice.origin = held.team().map(|_| handler.objects.origin().as_str().to_owned());
@@ -47,9 +48,9 @@ impl Local {
         Ok(Arc::new(Local { name: name.into(), stored, notice, reports_to, seen }))
     }
 
-    /// Whether the bucket has a recovery window.
+    /// Whether the bucket has an explicit recovery window, and so takes the permanent deletes of its peers.
     pub fn is_recoverable(&self) -> bool {
-        self.sharing().is_some_and(|sharing| sharing.recovery.is_some())
+        self.sharing().is_some_and(Sharing::has_explicit_window)
     }
 
     /// Returns the bucket's record of being shared, if it has ever been.

@@ -25,6 +25,7 @@ pub async fn effects(
     let classes = Box::pin(classes::load(objects)).await?;
     let now = objects.clock.present();
     let windows = Windows { general: all.iter().filter_map(recovery_window).collect(), named };
+    let flows = rounds.state.lock().flows.clone();
 
     let mut changing = Vec::new();
     for bucket in objects.buckets.list().await? {
@@ -35,30 +36,40 @@ pub async fn effects(
             Err(Error::NoSuchBucket(_)) => continue,
             held => held?,
         };
-        changing.extend(with_windows(&held, all, &windows, &classes, now));
+        let is_versioned = bucket.versioning == Versioning::Enabled;
+        let has_flow = flows.as_ref().is_some_and(|it| it.default_days(&bucket.name, is_versioned, &[]).is_some());
+        let proposed = with_windows(&held, all, &windows, &classes, has_flow, objects.origin().as_str(), now);
+        changing.extend(proposed.map(|proposed| (bucket.versioning, proposed)));
     }
 
     let deadline = Instant::now() + COUNT_MAX;
     let mut effects = Vec::new();
-    for (index, proposed) in changing.iter().enumerate() {
-        let Some(limit) = proposed.history_limit() else { continue };
+    for (index, (versioning, proposed)) in changing.iter().enumerate() {
         let bucket = &proposed.bucket;
+        let effect = WindowEffect {
+            bucket: bucket.name.clone(),
+            enables_versioning: *versioning != Versioning::Enabled,
+            quota_bytes: bucket.quota.bytes,
+            quota_objects: bucket.quota.objects,
+            ..WindowEffect::default()
+        };
+        let Some(limit) = proposed.history_limit() else {
+            effects.extend(bucket.keeps_versions().then_some(WindowEffect { keeps_versions: true, ..effect }));
+            continue;
+        };
 
         // One large bucket must leave time for those after it.
         let now = Instant::now();
         let share = deadline.saturating_duration_since(now) / if index + 1 < changing.len() { 2 } else { 1 };
         let old_versions = Box::pin(objects.lifecycles.old_versions(proposed, now + share)).await?;
-        let has_none = bucket.versioning == Versioning::Unversioned;
+        let has_none = *versioning == Versioning::Unversioned;
         let none = OldVersions { is_complete: true, ..OldVersions::default() };
 
         effects.push(WindowEffect {
-            bucket: bucket.name.clone(),
-            enables_versioning: bucket.versioning != Versioning::Enabled,
             days: limit.days,
             spares_history: limit.spares_until.is_some(),
             old_versions: old_versions.map(|counted| if has_none { none } else { counted }),
-            quota_bytes: bucket.quota.bytes,
-            quota_objects: bucket.quota.objects,
+            ..effect
         });
     }
     Ok(effects)
@@ -69,27 +80,37 @@ fn recovery_window(proposed: &ProposedWindows) -> Option<Window> {
     Some(Window { include, exclude, class: None, days: recovery_days?, history_days })
 }
 
-/// Returns the bucket with the proposed windows, or `None` if they do not change when its versions expire.
+/// Returns the bucket with the proposed windows, or `None` if there is nothing to say about them. `has_flow` says whether a
+/// written rule or grant replicates it.
 fn with_windows(
     held: &StoredBucket,
     all: &[ProposedWindows],
     windows: &Windows,
     classes: &Classes,
+    has_flow: bool,
+    site: &str,
     now: Hlc,
 ) -> Option<StoredBucket> {
     let bucket = &held.bucket.name;
     let class = held.team().map(|team| team.class.clone());
     let mut sharing = held.sharing.as_deref().cloned().unwrap_or_else(Sharing::default);
+    let had_explicit_window = sharing.has_explicit_window();
+
+    // The site's own length is in `windows` if it stays.
+    sharing.declare_days(None, site, now);
     let effective = windows.effective(Subject {
-        bucket,
         class: class.as_deref(),
         saved_class_window: class.as_ref().and_then(|class| classes.get(class)?.window.as_ref()),
-        claimed_history_days: sharing.claimed_days(),
         shared_history_days: all.iter().filter(|it| it.selects(bucket)).filter_map(|it| it.history_days).max(),
+        is_replicated: has_flow || sharing.is_selected,
+        ..sharing.subject(&held.bucket)
     });
-    sharing.set_windows(&effective, now);
 
     let mut proposed = held.clone();
+    sharing.set_windows(&mut proposed.bucket, &effective, now);
     proposed.sharing = Some(Arc::new(sharing));
-    (proposed.history_limit() != held.history_limit()).then_some(proposed)
+    let gets_window = effective.is_explicit && !had_explicit_window;
+    let ignores_history_window =
+        effective.keeps_versions && all.iter().any(|it| it.selects(bucket) && it.history_days.is_some());
+    (gets_window || ignores_history_window || proposed.history_limit() != held.history_limit()).then_some(proposed)
 }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::shared_buckets::stream::{Exchange, PAGE_NOTICES};
-use storage_core::shared_buckets::{Message, Response, Scope, Windows};
+use storage_core::shared_buckets::{Flows, Message, Response, Scope, Windows};
 use storage_core::team_buckets::Classes;
 use storage_drive::entropy;
 use storage_object::Error;
@@ -29,7 +29,7 @@ const READ_AGAIN: Duration = Duration::from_secs(30);
 /// The event that a round processes first.
 pub enum Input {
     Nothing,
-    Scopes(BTreeMap<String, Vec<Scope>>, Windows),
+    Scopes(BTreeMap<String, Vec<Scope>>, Windows, Option<Flows>),
     Message { peer: String, message: Message, answers: bool },
     Resolve { bucket: String, merge_with: Option<String> },
     Restore { bucket: String, peer: String, origin: String },
@@ -85,7 +85,7 @@ impl Rounds {
             let (mut answer_to, mut response) = (None, Response::Done);
             match input {
                 Input::Nothing => {}
-                Input::Scopes(scopes, windows) => self.configure(scopes, windows).await?,
+                Input::Scopes(scopes, windows, flows) => self.configure(scopes, windows, flows).await?,
                 Input::Message { peer, message, answers } => {
                     if !self.receive(&peer, message)? {
                         return Ok(Response::Unconfigured);
@@ -138,7 +138,12 @@ impl Rounds {
         Ok(())
     }
 
-    async fn configure(&self, scopes: BTreeMap<String, Vec<Scope>>, windows: Windows) -> Result<(), Error> {
+    async fn configure(
+        &self,
+        scopes: BTreeMap<String, Vec<Scope>>,
+        windows: Windows,
+        flows: Option<Flows>,
+    ) -> Result<(), Error> {
         let of_scopes = scopes.values().flatten().filter_map(|scope| scope.history_days);
         let of_buckets = windows.named.values().filter_map(|own| own.recovery.as_ref()?.days);
         if of_scopes.chain(of_buckets).chain(windows.general.iter().map(|it| it.days)).any(|days| days == 0) {
@@ -152,6 +157,7 @@ impl Rounds {
             // A revision of an earlier process must not look current.
             (state.is_configured, state.revision) = (true, u64::from_le_bytes(entropy::secret()) >> 16);
         }
+        state.set_flows(flows);
         let sending = scopes.values().flatten().filter(|scope| scope.sends && scope.class.is_none());
         state.unsaved_selection = Some(sending.cloned().collect());
         let new_peer = || Peer { exchange: Exchange::new(entropy::id().to_string()), ..Peer::default() };
@@ -299,6 +305,7 @@ impl Rounds {
             local,
             peers: state.peers.iter().map(of_peer).collect(),
             windows: state.windows.clone(),
+            flows: state.flows.clone(),
             classes: state.classes.clone().unwrap_or_default(),
             purpose: self.purpose(&bucket),
             receives_reports: state.report_buckets.contains(&bucket),
@@ -330,7 +337,8 @@ impl Rounds {
         let scopes = self.state.lock().unsaved_selection.clone();
         if let Some(scopes) = scopes {
             let windows = Windows::clone(&self.state.lock().windows);
-            match Box::pin(selection::save(&self.handler.objects, Selection { scopes, windows })).await {
+            let has_defaults = !scopes.is_empty() && self.state.lock().flows.is_some();
+            match Box::pin(selection::save(&self.handler.objects, Selection { scopes, windows, has_defaults })).await {
                 Ok(()) => self.state.lock().unsaved_selection = None,
                 Err(error) => tracing::warn!(%error, "Cannot save which new buckets need versioning; will retry."),
             }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::shared_buckets::notice::Obstacle;
 use storage_core::shared_buckets::stream::Exchange;
-use storage_core::shared_buckets::{BucketState, BucketStatus, PeerStatus, Scope, Status, Windows, standing};
+use storage_core::shared_buckets::{BucketState, BucketStatus, Flows, PeerStatus, Scope, Status, Windows, standing};
 use storage_core::team_buckets::Classes;
 use storage_object::Error;
 use storage_services::account::Roster;
@@ -26,6 +26,8 @@ pub struct State {
     pub revision: u64,
     pub peers: BTreeMap<String, Peer>,
     pub windows: Arc<Windows>,
+    /// `None` under a replicator of an earlier release, whose buckets get no default window.
+    pub flows: Option<Arc<Flows>>,
     /// `None` until the saved classes have been read.
     pub classes: Option<Arc<Classes>>,
     pub locals: BTreeMap<String, Arc<Local>>,
@@ -85,7 +87,25 @@ impl Peer {
 impl State {
     /// Whether nothing selects any bucket.
     pub fn is_unused(&self) -> bool {
-        self.peers.is_empty() && self.windows.is_empty() && self.classes.as_ref().is_none_or(|it| it.is_empty())
+        self.peers.is_empty()
+            && self.windows.is_empty()
+            && self.flows.as_ref().is_none_or(|it| it.is_empty())
+            && self.classes.as_ref().is_none_or(|it| it.is_empty())
+    }
+
+    /// Replaces the flows. A new rule must not make the store read all buckets again, so only those that it affects are due.
+    pub fn set_flows(&mut self, flows: Option<Flows>) {
+        if self.flows.as_deref() == flows.as_ref() {
+            return;
+        }
+        match (self.flows.as_deref(), &flows) {
+            (Some(before), Some(after)) if !self.is_unused() => {
+                let affected = self.locals.keys().filter(|name| after.differs_for(before, name));
+                self.due.extend(affected.cloned());
+            }
+            _ => self.cursor = None,
+        }
+        self.flows = flows.map(Arc::new);
     }
 
     pub fn status(&self) -> Status {
@@ -127,7 +147,9 @@ impl State {
             let mut notice = case.notice(found);
             notice.obstacle.take_if(|_| is_sweeping);
             let is_absent_and_skipped = notice.bucket.is_none() && notice.skipped.is_some();
-            let window = case.local.sharing().and_then(|sharing| sharing.recovery);
+            // A new copy expires the versions that were replaced since this time, so a bucket that keeps them tells none.
+            let expires = case.local.stored.held.as_ref().is_some_and(|held| held.history_limit().is_some());
+            let window = case.local.sharing().and_then(|sharing| sharing.recovery).filter(|_| expires);
             peer.exchange.publish_window_start(name, window.map(|window| window.began()));
             peer.exchange.publish(name, notice, peer.bindings.contains_key(name));
             let Some(ours) = peer.exchange.ours(name) else { continue };
