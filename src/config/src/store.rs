@@ -350,7 +350,8 @@ struct BucketFile {
     /// Bucket name, following the S3 naming rules.
     #[schemars(length(min = 3, max = 63), regex(pattern = r"^[a-z0-9][a-z0-9.-]*[a-z0-9]$"))]
     name: String,
-    /// Enables versioning, which replication requires. Default: false.
+    /// Enables versioning, which a written rule requires. Old versions then stay until a lifecycle rule removes them.
+    /// Default: false.
     #[serde(default)]
     versioning: bool,
     /// Enables Object Lock (retention and legal holds). It requires `versioning` and cannot be disabled later. Default:

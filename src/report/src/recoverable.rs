@@ -13,7 +13,7 @@ pub struct RecoverableReport {
     pub buckets: Vec<RecoverableBucket>,
     /// Why the buckets are unknown.
     pub unknown: Option<String>,
-    /// The command that adds a recovery window, if replicated buckets lack one.
+    /// The command that adds a recovery window, if replicated buckets lack one because the store runs an earlier release.
     pub adopt_with: Option<String>,
     /// How far back the shortest history of a bucket reaches. It is shorter than its window while that or the bucket is new.
     pub history_seconds: Option<u64>,
@@ -25,18 +25,26 @@ pub struct RecoverableReport {
 }
 
 impl RecoverableReport {
+    /// Lists the buckets that exist and have a recovery window.
+    pub fn windows(&self) -> impl Iterator<Item = &RecoverableBucket> {
+        self.buckets.iter().filter(|it| !it.is_deleted && (it.days.is_some() || it.is_unlimited))
+    }
+
     /// Says how far back buckets can be restored, by the shortest window.
     pub fn reach(&self) -> String {
-        let days = Vec::from_iter(self.buckets.iter().filter(|it| !it.is_deleted).filter_map(|it| it.days));
+        let windows = Vec::from_iter(self.windows());
         if self.unknown.is_some() {
             return "unknown".into();
+        } else if windows.is_empty() {
+            return "no bucket has a recovery window".into();
         }
-        let Some(least) = days.iter().min() else { return "no bucket has a recovery window".into() };
 
-        let reach = format!("up to {} back, in {}", count(least, "day"), count(days.len(), "bucket"));
+        let least = windows.iter().filter_map(|it| it.days).min();
+        let limit = least.map_or("without a time limit".into(), |days| format!("up to {} back", count(days, "day")));
+        let reach = format!("{limit}, in {}", count(windows.len(), "bucket"));
         match self.history_seconds {
-            Some(so_far) if so_far < u64::from(*least) * 86_400 => {
-                let bucket = self.history_bucket.as_ref().filter(|_| days.len() > 1);
+            Some(so_far) if least.is_none_or(|days| so_far < u64::from(days) * 86_400) => {
+                let bucket = self.history_bucket.as_ref().filter(|_| windows.len() > 1);
                 let bucket = bucket.map(|bucket| format!(" in {bucket}, which has the shortest history"));
                 format!("{reach}; so far {}{}", seconds(so_far as f64), bucket.unwrap_or_default())
             }
@@ -57,8 +65,10 @@ impl RecoverableReport {
 pub struct RecoverableBucket {
     pub bucket: String,
     pub is_deleted: bool,
-    /// The length of the window; absent if it has been removed.
+    /// The length of the window; absent if it has been removed or has no time limit.
     pub days: Option<u32>,
+    /// Whether the window has no time limit, because this site only receives the bucket.
+    pub is_unlimited: bool,
     pub versions: u64,
     pub bytes: u64,
     /// The limit that follows from the bucket's quota.
@@ -70,7 +80,8 @@ pub struct RecoverableBucket {
 impl RecoverableBucket {
     /// Describes the window and its space.
     pub fn summary(&self) -> String {
-        let days = self.days.map_or("no window".into(), |days| count(days, "day"));
+        let without_days = if self.is_unlimited { "no time limit" } else { "no window" };
+        let days = self.days.map_or(without_days.into(), |days| count(days, "day"));
         let limit = self.limit_bytes.map(|most| format!(" of at most {}", bytes(most))).unwrap_or_default();
         format!("{days}; {}{limit} in {}", bytes(self.bytes), count(self.versions, "deleted version"))
     }

@@ -69,7 +69,7 @@ impl Class {
         })
     }
 
-    /// Whether the class itself decides when noncurrent versions expire.
+    /// Whether the class sets a history window or a recovery window.
     fn has_window(&self) -> bool {
         self.history_days.is_some() || self.spec.recovery_window.is_some()
     }
@@ -190,7 +190,10 @@ impl Class {
         let problem = "needs versioning for its peers or its history window; remove the field";
         refuse_if(spec.versioning == Some(Versioning::Suspended) && is_versioned, "spec.versioning", problem)?;
         let problem = "expires old versions by its history window; remove noncurrentExpirationDays";
-        refuse_if(expires_history && self.has_window(), "spec.lifecycle", problem)?;
+        // A recovery window does not expire the versions that a team has asked for.
+        let keeps_versions = spec.versioning == Some(Versioning::Enabled) || spec.object_lock.is_some();
+        let expires_by_class = self.history_days.is_some() || self.has_window() && !keeps_versions;
+        refuse_if(expires_history && expires_by_class, "spec.lifecycle", problem)?;
         let is_too_large = self.namespace_bytes.is_some_and(|total| quota_bytes.is_none_or(|quota| quota > total));
         refuse_if(is_too_large, "spec.quota", &over_quota)?;
         let required = (is_versioned || spec.object_lock.is_some()).then_some(Versioning::Enabled);

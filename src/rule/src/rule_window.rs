@@ -217,6 +217,19 @@ mod tests {
     }
 
     #[test]
+    fn rules_and_grants_decide_the_default_window_even_without_their_peer() {
+        use storage_core::shared_buckets::{DEFAULT_DAYS, UNLIMITED_DAYS};
+        let days = |fields: &str, bucket: &str| {
+            recovery_window::flows(&site(fields, ""), "fra").unwrap().default_days(bucket, true, &[])
+        };
+        assert_eq!([days(TO_AMS, "photos"), days(TO_AMS, "plans")], [Some(DEFAULT_DAYS), Some(UNLIMITED_DAYS)]);
+        assert_eq!(days(TO_AMS, "other"), None);
+
+        let inactive = recovery_window::flows(&site("destinations: [{peer: gone}]", ""), "fra").unwrap();
+        assert!(inactive.peers["gone"].sent.contains("photos"));
+    }
+
+    #[test]
     fn overrides_need_the_names_of_their_buckets() {
         let snapshot = site(TO_AMS, &group("overrides: {keepVersions: true}"));
         assert!(snapshot.problems[0].message.contains("by name"), "{:?}", snapshot.problems);

@@ -85,9 +85,9 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
     {
         let facts = &mut body["bucket"];
         if key.is_empty() && actions.contains(&"s3:ListBucket") {
-            let (bytes, sharing) =
-                (call.objects.quotas.used_bytes(&held.bucket).await.ok(), held.sharing.unwrap_or_default());
-            *facts = json!({ "bytes": bytes, "quota": held.bucket.quota.bytes, "history": sharing.window });
+            let bytes = call.objects.quotas.used_bytes(&held.bucket).await.ok();
+            let history = held.history_limit().map(|limit| json!({ "days": limit.days }));
+            *facts = json!({ "bytes": bytes, "quota": held.bucket.quota.bytes, "history": history });
             // A store that no replicator has configured yet does not know where its windows come from.
             let request = Request::Settings { bucket: bucket.clone() };
             if let Ok(StoreResponse::Settings(windows)) = call.provisioner.share_buckets(request).await {
@@ -97,6 +97,9 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
                     "recovery_source": windows.recovery_source.to_string(),
                 });
             }
+        }
+        if actions.contains(&"s3:GetBucketVersioning") && held.bucket.is_versioning_automatic() {
+            facts["is_versioning_automatic"] = true.into();
         }
         if actions.contains(&"s3:PutObjectRetention") || actions.contains(&"s3:PutObjectLegalHold") {
             facts["may_lock"] = held.bucket.lock.is_some().into();

@@ -36,7 +36,7 @@ use isthmus_rule::{PeerDoc, Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
-use storage_core::shared_buckets::Windows;
+use storage_core::shared_buckets::{DEFAULT_DAYS, Windows};
 
 const KIND: &str = Kind::SiteReplication.word();
 
@@ -57,7 +57,8 @@ pub struct SiteRequest {
     pub dry_run: bool,
     /// Waits with the change until the one named site joins with its pending token.
     pub on_join: bool,
-    /// The recovery window in the token with which this site has joined. It applies unless `spec` or the site has one.
+    /// The recovery window in the token with which this site has joined. It applies unless `spec` or the site has one, and never
+    /// shortens the default window.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invited_recovery_days: Option<u32>,
     /// Whether a longer window of the site wins over the one for `bucket`, because no administrator here has asked for it.
@@ -181,8 +182,10 @@ impl SiteReplication<'_> {
             spec.recovery_window.is_some() && (spec.buckets.include == ["*"] || !spec.peers.is_empty())
         };
         let has_own = self.active_groups().iter().any(is_chosen);
-        if !has_own && self.local.own().is_ok_and(|own| own.external.is_none()) {
-            request.spec.entry(window::FIELD).or_insert(format!("{days}d").into());
+        // Only this site's administrator may shorten the default window, which has no time limit at a site that only receives.
+        let is_backup = request.peers.iter().any(|peer| peer.direction == PeerDirection::Receive);
+        if !has_own && !is_backup && self.local.own().is_ok_and(|own| own.external.is_none()) {
+            request.spec.entry(window::FIELD).or_insert(format!("{}d", days.max(DEFAULT_DAYS)).into());
         }
         request
     }

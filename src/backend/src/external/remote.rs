@@ -138,7 +138,8 @@ impl Remote {
                 Err(error) => Err(error),
             };
         }
-        let response = self.fetch(|| self.rest.object(Method::GET, &self.bucket, "").query("versioning", "")).await;
+        let request = || self.rest.object(Method::GET, &self.bucket, "").query("versioning", "");
+        let response = self.fetch(|| request().header(storage_s3::ACTUAL_VERSIONING, "true")).await;
         let roots = ["VersioningConfiguration", "GetBucketVersioningResponse", "GetBucketVersioningOutput"];
         match response.and_then(|(_, body)| Element::parse(&body, &roots)) {
             Err(error) if error.is_refused_with(501) => Ok(String::new()),

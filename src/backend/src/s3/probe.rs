@@ -179,7 +179,10 @@ impl Target {
             };
         }
         self.requests_sent.fetch_add(2, Ordering::Relaxed);
-        let versioning = self.client.get_bucket_versioning().bucket(&self.bucket).send();
+        let request = self.client.get_bucket_versioning().bucket(&self.bucket).customize();
+        let versioning = request
+            .mutate_request(|request| _ = request.headers_mut().insert(storage_s3::ACTUAL_VERSIONING, "true"))
+            .send();
         match versioning.await.map_err(of) {
             Ok(versioning) if versioning.status() == Some(&BucketVersioningStatus::Enabled) => {}
             Ok(_) => return Err(self.unversioned()),

@@ -140,15 +140,19 @@ fn text<'a>(element: &'a Json, name: &str) -> Option<&'a str> {
     element[name]["$text"].as_str()
 }
 
-/// Returns what the store says about the bucket's windows: `history_days`, `history_source` and `recovery_source`.
-async fn windows(bucket: &Bucket) -> anyhow::Result<Json> {
+/// Returns what the store tells the caller about the bucket.
+async fn facts(bucket: &Bucket) -> anyhow::Result<Json> {
     let path = format!("{}?bucket={}", isthmus_admin::api::PERMISSIONS, bucket.name);
     let (_, body) = tokio::time::timeout(TIMEOUT, bucket.remote.send(Method::GET, &path, &[], "".into())).await??;
-    let facts: Json = serde_json::from_slice(&body)?;
-    let history = facts["bucket"].get("history").context("it needs s3:ListBucket")?;
+    Ok(serde_json::from_slice::<Json>(&body)?["bucket"].clone())
+}
+
+/// Returns what those facts say about the bucket's windows: `history_days`, `history_source` and `recovery_source`.
+fn windows(facts: &Json) -> anyhow::Result<Json> {
+    let history = facts.get("history").context("it needs s3:ListBucket")?;
     // A store without a replicator knows only the days.
     let days_only = json!({"history_days": history["days"], "history_source": "unknown", "recovery_source": "unknown"});
-    Ok(facts["bucket"].get("windows").cloned().unwrap_or(days_only))
+    Ok(facts.get("windows").cloned().unwrap_or(days_only))
 }
 
 /// Returns the recovery window. Reading it needs an admin permission, which the bucket's owner may lack.
@@ -184,10 +188,14 @@ pub(super) async fn show(bucket: &Bucket) -> Result<u8, Error> {
     let unknown = |error: anyhow::Error| {
         if is_data { json!({ "error": format!("{error:#}") }) } else { json!(format!("unknown: {error:#}")) }
     };
-    let windows = windows(bucket).await.map_err(unknown);
+    let facts = facts(bucket).await;
+    // GetBucketVersioning does not report versioning that nobody has asked for.
+    let is_automatic = facts.as_ref().is_ok_and(|facts| facts["is_versioning_automatic"] == true);
+    let versioning = if is_automatic { Some("Automatic".to_owned()) } else { parsed("?versioning").await?.status };
+    let windows = facts.and_then(|facts| windows(&facts)).map_err(unknown);
     let of_windows = |name: &str| windows.as_ref().map_or_else(Json::clone, |windows| windows[name].clone());
     let settings = [
-        ("versioning", json!(parsed("?versioning").await?.status)),
+        ("versioning", json!(versioning)),
         ("object_lock", json!(lock.object_lock_enabled)),
         ("retention", json!(retention)),
         ("encryption", json!(encryption)),

@@ -39,7 +39,8 @@ pub(crate) fn status(
     all.push(if recovers || spec.is_some_and(|spec| spec.history_window.is_some()) {
         verdict("HistoryBounded", "True", "HistoryWindow", "")
     } else {
-        let message = "only a bucket's own lifecycle rules expire its old versions; set spec.recoveryWindow";
+        let message =
+            "the buckets have the default recovery window, which has no time limit at a site that only receives";
         verdict("HistoryBounded", "False", "NoHistoryWindow", message)
     });
     let replicas = view.report.consistency.iter().filter(|it| is_generated(&it.rule) && names.contains(&&it.peer));

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use storage_core::shared_buckets::UNLIMITED_DAYS;
 use storage_core::shared_buckets::preview::Amount;
 use storage_object::lifecycle::Place;
 use storage_object::recovery_window::{
@@ -69,7 +70,18 @@ pub(super) async fn report(replicator: &Replicator, with_space: bool) -> Recover
             }
 
             for Recoverable { bucket, is_deleted, days, versions, bytes, limit_bytes, is_at_limit, .. } in all {
-                let row = RecoverableBucket { bucket, is_deleted, days, versions, bytes, limit_bytes, is_at_limit };
+                let is_unlimited = days == Some(UNLIMITED_DAYS);
+                let days = if is_unlimited { None } else { days };
+                let row = RecoverableBucket {
+                    bucket,
+                    is_deleted,
+                    days,
+                    is_unlimited,
+                    versions,
+                    bytes,
+                    limit_bytes,
+                    is_at_limit,
+                };
                 report.buckets.push(row);
             }
             report.buckets.sort_by_key(|it| std::cmp::Reverse(it.bytes));
@@ -82,9 +94,10 @@ pub(super) async fn report(replicator: &Replicator, with_space: bool) -> Recover
     }
 
     let has_window = !replicator.members.windows.lock().is_empty();
+    let has_earlier_store = *replicator.members.has_default_windows.lock() == Some(false);
     if has_window {
         report.unknown = replicator.members.store_error.lock().clone().or(report.unknown);
-    } else {
+    } else if has_earlier_store {
         report.adopt_with = adoption(replicator);
     }
     report

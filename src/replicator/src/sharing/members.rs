@@ -19,11 +19,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_core::shared_buckets::standing::DeclineCause;
-use storage_core::shared_buckets::{Binding, BucketState, BucketStatus, PeerStatus, Request, Response, Scope, Windows};
+use storage_core::shared_buckets::{
+    Binding, BucketState, BucketStatus, Flows, PeerStatus, Request, Response, Scope, Windows,
+};
 use tokio::sync::{Notify, Semaphore, watch};
 
 /// What the store shares with each member.
 type Scopes = BTreeMap<String, Vec<Scope>>;
+
+/// What a store is told: the scopes, the explicit windows and, unless it is external, the flows.
+type Configuration = (Scopes, Arc<Windows>, Option<Arc<Flows>>);
 
 /// What site replication does with one bucket and one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,8 +123,12 @@ pub struct Members {
     /// No other lock is taken while this one is held, except to notify.
     all: Mutex<BTreeMap<String, (Arc<Member>, Known)>>,
     has_any: AtomicBool,
-    /// The recovery windows, which a site without members can have too.
+    /// The explicit recovery windows, which a site without members can have too.
     pub(crate) windows: Mutex<Arc<Windows>>,
+    /// What the written rules and grants replicate, or `None` at a site on an external store.
+    flows: Mutex<Option<Arc<Flows>>>,
+    /// Whether the store gives replicated buckets a default window, or `None` until it has been configured.
+    pub(crate) has_default_windows: Mutex<Option<bool>>,
     pub(crate) rule_windows: rule_windows::RuleWindows,
     /// Notified when a peer accepts other deletes than before.
     pub(crate) acceptances: Notify,
@@ -138,7 +147,7 @@ pub struct Members {
     /// Limits the requests of waiting links that stay open at the store.
     open_waits: Semaphore,
     /// What the store was last told to share. It is locked during that request.
-    configured: tokio::sync::Mutex<Option<(Scopes, Arc<Windows>)>>,
+    configured: tokio::sync::Mutex<Option<Configuration>>,
 }
 
 /// Returns what this site allows with a member.
@@ -172,6 +181,8 @@ impl Members {
             clock,
             channel,
             windows: Mutex::default(),
+            flows: Mutex::default(),
+            has_default_windows: Mutex::default(),
             rule_windows: Default::default(),
             acceptances: Notify::new(),
             mass_deletes: Mutex::default(),
@@ -223,7 +234,7 @@ impl Members {
     /// Compares the buckets with all members. One whose exchange takes longer than `limit` is not ready.
     pub async fn compare_all(&self, limit: Duration) -> SiteReplicationReport {
         // A site without members must have its recovery windows too when this returns.
-        if !self.has_any.load(Ordering::Acquire) && !self.windows.lock().is_empty() {
+        if !self.has_any.load(Ordering::Acquire) && self.needs_windows() {
             _ = tokio::time::timeout(limit, self.listings.next()).await;
         }
         let compare = |last: MemberReport| async move {
@@ -277,6 +288,30 @@ impl Members {
         self.is_loading.load(Ordering::SeqCst)
     }
 
+    /// Whether a resource of this site gives a bucket a recovery window. Peers of earlier releases must learn of no other.
+    pub fn has_explicit_window(&self, bucket: &str, class: Option<&str>) -> bool {
+        self.windows.lock().recovery_days(bucket, class).is_some()
+    }
+
+    /// Whether this site keeps what is deleted in a versioned bucket, under any window. A promise to a peer must wait for
+    /// `configure`, and does not hold for the audit log or a migrating bucket.
+    pub fn keeps_deleted(&self, bucket: &str, class: Option<&str>) -> bool {
+        if isthmus_drill::is_canary(bucket) {
+            return false;
+        }
+        let has_flow = self.flows.lock().as_ref().is_some_and(|flows| flows.default_days(bucket, true, &[]).is_some());
+        let bindings = self.select(|_, known| known.buckets.as_ref()?.buckets.get(bucket)?.binding.clone());
+        let is_replicated = has_flow || !bindings.is_empty();
+        let has_defaults = *self.has_default_windows.lock() == Some(true);
+        is_replicated && has_defaults || self.has_explicit_window(bucket, class)
+    }
+
+    /// Whether the store must apply windows to its buckets even if the site has no members.
+    pub(crate) fn needs_windows(&self) -> bool {
+        let has_flows = self.flows.lock().as_ref().is_some_and(|flows| !flows.is_empty());
+        has_flows && self.provisioning.is_some() || !self.windows.lock().is_empty()
+    }
+
     /// Reads or changes what is known about a peer, if it is a member.
     pub(crate) fn with<T>(&self, peer: &str, visit: impl FnOnce(&Arc<Member>, &mut Known) -> T) -> Option<T> {
         if !self.has_any.load(Ordering::Acquire) {
@@ -311,11 +346,12 @@ impl Members {
         self.all.lock().values().filter_map(|(member, known)| pick(member, known)).collect()
     }
 
-    /// Replaces the members and the windows with those of a Site, and returns whether that changed anything.
+    /// Replaces the members, the windows and the flows with those of a Site, and returns whether that changed anything.
     pub(crate) fn replace(&self, snapshot: &Resources, site: &str) -> bool {
         let (members, windows) =
             (members_and_class_peers(snapshot, site), Arc::new(recovery_window::windows(snapshot, site)));
         let mut has_changed = std::mem::replace(&mut *self.windows.lock(), windows.clone()) != windows;
+        has_changed |= self.replace_flows(recovery_window::flows(snapshot, site));
         let mut all = self.all.lock();
         let mut former = std::mem::take(&mut *all);
         for member in members {
@@ -333,6 +369,16 @@ impl Members {
         former.values().for_each(|(_, known)| known.account_checks.end(u64::MAX));
         self.has_any.store(!all.is_empty(), Ordering::Release);
         has_changed || !former.is_empty()
+    }
+
+    /// Returns whether the flows have changed. Equal ones stay in their `Arc`, so that `configure` compares only its address.
+    fn replace_flows(&self, flows: Option<Flows>) -> bool {
+        let mut held = self.flows.lock();
+        let has_changed = held.as_deref() != flows.as_ref();
+        if has_changed {
+            *held = flows.map(Arc::new);
+        }
+        has_changed
     }
 
     /// Records the store's list of the buckets shared with a member, and returns whether the derived rules or grants change.
@@ -382,23 +428,40 @@ impl Members {
     /// Tells the store which buckets it shares with each member, and their recovery windows, unless that is unchanged.
     pub(crate) async fn configure(&self) -> Result<(), StoreError> {
         let mut configured = self.configured.lock().await;
-        let wanted = (self.scopes(), self.windows.lock().clone());
+        let windows = self.windows.lock().clone();
+        let flows = self.flows.lock().clone();
+        let wanted = (self.scopes(), windows, flows);
         if configured.as_ref() != Some(&wanted) {
             // A request that is cancelled or fails may take effect.
             *configured = None;
-            let (peers, windows) = (wanted.0.clone(), Windows::clone(&wanted.1));
-            // An external store understands only the request without windows.
-            let request = if windows.is_empty() {
-                Request::Configure { peers }
-            } else if windows.named.is_empty() {
-                Request::ConfigureRecovery { peers, windows: windows.general }
-            } else {
-                Request::ConfigureWindows { peers, windows }
-            };
-            self.send(request).await?;
+            let has_defaults = self.send_configuration(&wanted).await?;
+            *self.has_default_windows.lock() = Some(has_defaults);
             *configured = Some(wanted);
         }
         Ok(())
+    }
+
+    /// Configures the store with the newest request that it understands, and returns whether that has default windows.
+    async fn send_configuration(&self, (peers, windows, flows): &Configuration) -> Result<bool, StoreError> {
+        if let Some(flows) = flows {
+            let (windows, flows) = (Windows::clone(windows), Flows::clone(flows));
+            match self.send(Request::ConfigureDefaults { peers: peers.clone(), windows, flows }).await {
+                // An earlier release gets only the explicit windows, because it would expire old versions under any other.
+                Err(StoreError::Unsupported | StoreError::Failed(Error::Invalid(_))) => {}
+                answered => return answered.map(|_| true),
+            }
+        }
+
+        // An external store understands only the request without windows.
+        let (peers, windows) = (peers.clone(), Windows::clone(windows));
+        let request = if windows.is_empty() {
+            Request::Configure { peers }
+        } else if windows.named.is_empty() {
+            Request::ConfigureRecovery { peers, windows: windows.general }
+        } else {
+            Request::ConfigureWindows { peers, windows }
+        };
+        self.send(request).await.map(|_| false)
     }
 
     /// Sends a request, which the store answers under the current resources.

@@ -122,7 +122,7 @@ impl SiteSync {
         let (mut worker, mut revision) = (None, None);
         loop {
             let mut begun = listings.begin();
-            if self.members.select(|_, _| Some(())).is_empty() && self.members.windows.lock().is_empty() {
+            if self.members.select(|_, _| Some(())).is_empty() && !self.members.needs_windows() {
                 (worker, revision) = (None, None);
                 listings.end(begun);
                 match self.members.configure().await {

@@ -4,6 +4,7 @@ use crate::protection::{ProtectionReport, Unchecked, Unsent};
 use crate::recoverable::RecoverableReport;
 use crate::sites::{Health, SitesReport};
 use crate::space;
+use std::collections::BTreeSet;
 
 /// The data that this site holds and does not send, by cause. Each cause has another remedy.
 #[derive(Default)]
@@ -42,6 +43,17 @@ impl Gaps {
     }
 }
 
+/// Names the replicated buckets whose old versions only a lifecycle rule would remove, unless they are known to have none.
+///
+/// A window without a time limit keeps everything on purpose, and would keep what such a rule expires.
+pub fn growing_buckets(sites: &SitesReport) -> Vec<String> {
+    let RecoverableReport { buckets, space, .. } = &sites.recoverable;
+    let without_old = space.iter().flatten().filter(|it| it.old.is_some_and(|old| old.count == 0));
+    let mut exempt = BTreeSet::from_iter(without_old.map(|it| &it.bucket));
+    exempt.extend(buckets.iter().filter(|it| it.is_unlimited).map(|it| &it.bucket));
+    sites.protection.unbounded_history.iter().flatten().filter(|bucket| !exempt.contains(bucket)).cloned().collect()
+}
+
 /// Returns the gaps with the commands that close them. `list` joins the names of buckets, and may leave some out.
 pub fn gap_notes(sites: &SitesReport, list: impl Fn(&[String]) -> String) -> [Note; 5] {
     let report = &sites.protection;
@@ -61,8 +73,10 @@ pub fn gap_notes(sites: &SitesReport, list: impl Fn(&[String]) -> String) -> [No
     });
     let excluded = listed(&gaps.excluded).map(|names| format!("site replication leaves out {names}"));
     let unknown = report.unknown.iter().map(|why| format!("whether every bucket is replicated: {why}"));
-    let history = listed(report.unbounded_history.as_deref().unwrap_or_default()).map(|names| {
-        let remedy = "repeat isthmus replicate with --recovery-window 30d";
+    let growing = growing_buckets(sites);
+    let history = listed(&growing).map(|names| {
+        let bucket = if growing.len() == 1 { growing[0].as_str() } else { "BUCKET" };
+        let remedy = format!("isthmus bucket expire {bucket} --noncurrent 30d");
         format!("deletes and overwrites free no space in {names}, because old versions never expire: {remedy}")
     });
     [
@@ -108,6 +122,23 @@ pub fn recovery_window_notes(report: &RecoverableReport, now_millis: u64) -> [No
 mod tests {
     use super::*;
     use crate::protection::Unprotected;
+    use crate::recoverable::RecoverableBucket;
+    use crate::space::{BucketSpace, SpaceUsed};
+
+    #[test]
+    fn a_bucket_without_old_versions_or_without_a_time_limit_needs_no_lifecycle_rule() {
+        let counted = |name: &str, count| BucketSpace {
+            bucket: name.into(),
+            old: Some(SpaceUsed { count, bytes: 0 }),
+            ..BucketSpace::default()
+        };
+        let backup = RecoverableBucket { bucket: "backup".into(), is_unlimited: true, ..RecoverableBucket::default() };
+        let mut sites = SitesReport::default();
+        sites.protection.unbounded_history = Some(["backup", "grows", "still", "uncounted"].map(String::from).into());
+        sites.recoverable.space = Some(vec![counted("backup", 1), counted("grows", 1), counted("still", 0)]);
+        sites.recoverable.buckets.push(backup);
+        assert_eq!(growing_buckets(&sites), ["grows", "uncounted"]);
+    }
 
     #[test]
     fn a_rule_is_not_the_remedy_for_a_bucket_that_is_in_conflict_or_excluded() {

@@ -168,8 +168,8 @@ pub struct BucketSpec {
     /// this namespace. Immutable. Default: the prefix followed by metadata.name.
     #[schemars(length(min = 3, max = 63), regex(pattern = r"^[a-z0-9][a-z0-9.-]*[a-z0-9]$"))]
     pub bucket_name: Option<String>,
-    /// Whether old versions are kept. Default: Enabled with objectLock or in a class with peers or a historyWindow, which
-    /// all require it, and otherwise unchanged.
+    /// Whether old versions are kept. With Enabled, only lifecycle rules and the class's historyWindow expire them. Default:
+    /// Enabled with objectLock. In a class with peers or a window, they stay for that window. Otherwise unchanged.
     pub versioning: Option<Versioning>,
     /// Enables Object Lock, which cannot be disabled again. Default: unchanged.
     pub object_lock: Option<ObjectLock>,

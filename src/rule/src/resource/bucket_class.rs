@@ -100,13 +100,14 @@ pub struct BucketClassSpec {
     /// The limits for each namespace.
     #[serde(default)]
     pub quota: ClassQuota,
-    /// How many days this site keeps a version after it was overwritten or deleted, such as `30d`. Default: no limit.
+    /// How many days this site keeps a version after it was overwritten or deleted, such as `30d`, even if a team has asked
+    /// for versioning. Default: the recovery window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 6), regex(pattern = r"^[1-9][0-9]{0,4}d$"))]
     pub history_window: Option<String>,
     /// How many days this site can restore whatever was overwritten, deleted or expired, such as `30d`. Deletes of versions
-    /// and buckets then take effect at every peer that has one too. Versions expire that long after they become noncurrent,
-    /// except for those that already were. Default: none.
+    /// and buckets then take effect at every peer that has one too. Unless anybody has asked for versioning, versions expire
+    /// that long after they become noncurrent, except for those that already were. Default: 30 days in a class with peers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 6), regex(pattern = r"^[1-9][0-9]{0,4}d$"))]
     pub recovery_window: Option<String>,

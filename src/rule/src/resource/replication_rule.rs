@@ -314,8 +314,9 @@ pub struct ReplicationRuleSpec {
     /// How many days this site can restore whatever was overwritten, deleted or expired in the bucket, such as `30d`, or
     /// `inherit` for the window that the bucket already has. The rule then sends in commit order, and sends permanent
     /// deletes while every destination has a window and accepts them, although ordering and replicate.versionDeletes have
-    /// their defaults. With mode ActiveActive, it accepts those of its destinations too. Versions expire that long after they
-    /// become noncurrent, except for those that already were. Default: the rule ignores any window.
+    /// their defaults. With mode ActiveActive, it accepts those of its destinations too. Unless anybody has asked for
+    /// versioning, versions expire that long after they become noncurrent, except for those that already were. Default: the
+    /// bucket has the window of its site or else 30 days, and the rule ignores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 7), regex(pattern = r"^([1-9][0-9]{0,4}d|inherit)$"))]
     pub recovery_window: Option<String>,

@@ -131,12 +131,13 @@ impl Default for Template {
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BucketOverrides {
-    /// The buckets' recovery window, such as `7d`, or `none`. Default: that of their rules, their class or the site.
+    /// The buckets' recovery window, such as `7d`. Their peers follow it if they have no length of their own for them. `none`
+    /// ends the window of buckets that are not replicated. Default: that of their rules, their class or the site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 6), regex(pattern = r"^([1-9][0-9]{0,4}d|none)$"))]
     pub recovery_window: Option<String>,
-    /// Keeps old versions for ever, for applications that use them as data. No window expires them, but the buckets' own
-    /// lifecycle rules still do. Default: false.
+    /// Keeps old versions as PutBucketVersioning does: at every site, and also after this field is removed. No window expires
+    /// them, but the buckets' own lifecycle rules still do. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keep_versions: bool,
 }
@@ -190,14 +191,16 @@ pub struct SiteReplicationSpec {
         inner(length(min = 1, max = 32), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))
     )]
     pub removed_sites: Vec<String>,
-    /// How many days this site keeps a version after it was overwritten or deleted, such as `30d`. A bucket's own rule for
-    /// noncurrent versions takes precedence. Default: no limit.
+    /// How many days this site keeps a version after it was overwritten or deleted, such as `30d`. It does not apply to a
+    /// bucket for which anybody has asked for versioning, or that has its own rule for noncurrent versions. Default: the
+    /// recovery window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 6), regex(pattern = r"^[1-9][0-9]{0,4}d$"))]
     pub history_window: Option<String>,
     /// How many days this site can restore whatever was overwritten, deleted or expired in the selected buckets, such as
     /// `30d`, also without peers. Deletes of versions and buckets then take effect at every peer that has one too.
-    /// Versions expire that long after they become noncurrent, except for those that already were. Default: none.
+    /// Unless anybody has asked for versioning, versions expire that long after they become noncurrent, except for those
+    /// that already were. Default: 30 days for a replicated bucket, or no time limit if this site only receives it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 6), regex(pattern = r"^[1-9][0-9]{0,4}d$"))]
     pub recovery_window: Option<String>,

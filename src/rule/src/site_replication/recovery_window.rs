@@ -1,4 +1,5 @@
-//! The recovery windows of a site, from its SiteReplications, BucketClasses and rules. Pure.
+//! The recovery windows of a site, from its SiteReplications, BucketClasses and rules, and the flows that decide the default
+//! ones. Pure.
 use super::SiteGroup;
 use crate::days::window_days;
 use crate::resource::site_replication::{BucketOverrides, Buckets};
@@ -7,7 +8,7 @@ use isthmus_report::Kind;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use storage_core::bucket_pattern;
-use storage_core::shared_buckets::{NamedWindow, Overrides, Window, Windows};
+use storage_core::shared_buckets::{Flows, NamedWindow, Overrides, Window, Windows};
 
 /// The `recoveryWindow` of a rule that uses the window which its bucket already has.
 pub const INHERIT: &str = "inherit";
@@ -29,7 +30,7 @@ impl RuleWindow {
     }
 }
 
-/// Returns the windows of the Site named `site`. None depends on a peer, so that no peer can end one by leaving.
+/// Returns the explicit windows of the Site named `site`. None depends on a peer, so that no peer can end one by leaving.
 pub fn windows(snapshot: &Resources, site: &str) -> Windows {
     windows_with(snapshot, site, &snapshot.site_groups(site))
 }
@@ -59,6 +60,30 @@ pub fn windows_with(snapshot: &Resources, site: &str, groups: &[SiteGroup]) -> W
         own.recovery.get_or_insert(NamedWindow { days: Some(window.days), resource: describe(Kind::Rule, rule) });
     }
     Windows { general, named }
+}
+
+/// Returns what the written rules and grants of the Site named `site` exchange with each peer, or `None` if it has no bundled
+/// store. An inactive rule counts too, and an import receives from its source.
+pub fn flows(snapshot: &Resources, site: &str) -> Option<Flows> {
+    if snapshot.sites.get(site)?.external.is_some() {
+        return None;
+    }
+
+    let mut flows = Flows::default();
+    for rule in snapshot.rules.values().chain(snapshot.inactive_rules.values()).filter(|rule| rule.site == site) {
+        for far in &rule.destinations {
+            let of_peer = flows.peers.entry(far.peer.clone()).or_default();
+            let buckets = if rule.is_import() { &mut of_peer.received } else { &mut of_peer.sent };
+            buckets.insert(rule.bucket.clone());
+        }
+    }
+    for peer in snapshot.peers.values().filter(|peer| !peer.inbound.is_empty()) {
+        let of_peer = flows.peers.entry(peer.name.clone()).or_default();
+        for grant in &peer.inbound {
+            of_peer.receive(&grant.bucket);
+        }
+    }
+    Some(flows)
 }
 
 /// Collects `spec.overrides` by bucket. If resources contradict each other, the one that keeps the most wins.

@@ -7,7 +7,7 @@ use isthmus_report::sites::{FlowState, SitesReport};
 use isthmus_report::state::{Badge, State, Tone};
 use isthmus_report::view::links::worst_state;
 use isthmus_report::view::peers::PeerRow;
-use isthmus_report::view::protection::Gaps;
+use isthmus_report::view::protection::{Gaps, growing_buckets};
 use isthmus_report::view::sites::{FlowRow, SiteRow};
 use isthmus_report::{LinkReport, PeerReport};
 use isthmus_support::words::some_of;
@@ -45,17 +45,18 @@ pub fn row(peer: &PeerReport, links: &[LinkReport], view: &SitesReport) -> Json 
 /// Returns what the overview says about this site's own data.
 pub fn values(view: &SitesReport) -> Json {
     let protection = &view.protection;
-    let windows = view.recoverable.buckets.iter().filter(|it| !it.is_deleted).filter_map(|it| it.days);
+    let windows = view.recoverable.windows().filter_map(|it| it.days);
     let gaps = Gaps::of(protection);
     let unchecked = gaps.unchecked.iter().map(|what| format!("It is not known {what}"));
     json!({
         "role": view.sites.first().map(|site| site.role()),
         "windows": view.recoverable.unknown.is_none().then(|| Vec::from_iter(windows)),
+        "window_count": view.recoverable.windows().count(),
         "in_conflict": some_of(&gaps.in_conflict, ", "),
         "excluded": some_of(&gaps.excluded, ", "),
         "without_rule": some_of(&gaps.without_rule, ", "),
         "unsent": Vec::from_iter(gaps.unsent.iter().cloned().chain(unchecked).take(MESSAGES_MAX)),
-        "history": some_of(protection.unbounded_history.as_deref().unwrap_or_default(), ", "),
+        "history": some_of(&growing_buckets(view), ", "),
         "mass_deletes": some_of(&protection.mass_deletes, ", "),
         "at_limit": view.recoverable.remark(),
         "is_unknown": protection.unknown.is_some(),

@@ -7,7 +7,7 @@ use crate::setup::unprotected::Unprotected;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-use storage_core::shared_buckets::{Request, Response};
+use storage_core::shared_buckets::{DEFAULT_DAYS, Request, Response};
 
 /// The field of an offer that has the history window in days.
 pub(in crate::setup) const HISTORY_FIELD: &str = "history_days";
@@ -25,10 +25,11 @@ pub struct BucketReach {
     pub has_unbounded_history: bool,
     /// The ID of this site.
     pub site: String,
-    /// The days of the bucket's recovery window at this site.
+    /// The days of the bucket's explicit recovery window at this site.
     #[serde(default)]
     pub recovery_days: Option<u32>,
-    /// What the bucket lacks without a window, in a sentence; absent if it has one, or if the store cannot have any.
+    /// What the bucket lacks without such a window, in a sentence; absent if it has one or lacks nothing, or if
+    /// the store cannot have any.
     #[serde(default)]
     pub unprotected: Option<String>,
 }
@@ -110,11 +111,11 @@ impl Replication<'_> {
         let snapshot = self.local.rules.borrow();
         let rules = || snapshot.links_of(&self.local.site).map(|(rule, _)| rule).filter(|rule| rule.bucket == bucket);
         let lacks = Unprotected {
+            is_external: false,
             is_unordered: rules().any(|rule| !rule.commit_order),
             withholds_deletes: rules().any(|rule| !rule.replicate.version_deletes),
-            has_unbounded_history,
         };
-        let unprotected = (recovery_days.is_none() && own.external.is_none()).then(|| lacks.sentence(bucket));
+        let unprotected = if recovery_days.is_none() && own.external.is_none() { lacks.sentence(bucket) } else { None };
         Ok(BucketReach { relayed_to, problems, has_unbounded_history, site: own.site_id, recovery_days, unprotected })
     }
 
@@ -131,9 +132,12 @@ impl Replication<'_> {
             files.extend(self.set_history(bucket, Some(days)).await.ok());
         }
         if let Some(days) = days(RECOVERY_WINDOW_FIELD) {
-            // A peer's choice must never win over a window that this site has, or gets later.
+            // A peer's choice must never win over a window that this site has or gets later, nor shorten the default one.
+            // That has no time limit if this site only receives the bucket.
+            let is_backup = request["offer"]["proposal"]["terms"]["receive"] != true;
+            let days = days.max(DEFAULT_DAYS);
             let has_window = || self.local.site_replication().windows().recovery_days(bucket, None).is_some();
-            if has_window() || self.set_recovery_window(bucket, days, true).await.is_ok() && has_window() {
+            if is_backup || has_window() || self.set_recovery_window(bucket, days, true).await.is_ok() && has_window() {
                 files.push(recovery_window_change(bucket));
             }
         }

@@ -165,10 +165,8 @@ pub(super) fn describe(spec: &SiteReplicationSpec, is_external: bool, has_extern
     let matching = if include == "*" { String::new() } else { format!(" that match {include}") };
     let except = if exclude.is_empty() { exclude } else { format!(", except {exclude},") };
     let recovery = window_days(&spec.recovery_window).map(|days| {
-        let expiry = match window_days(&spec.history_window) {
-            Some(history) => format!("Old versions expire after {}d.", history.max(days)),
-            None => format!("What is overwritten or deleted under this window expires {days}d later."),
-        };
+        let history = window_days(&spec.history_window).map_or(days, |history| history.max(days));
+        let expiry = format!("Old versions expire after {history}d, unless versioning was asked for.");
         format!("In all buckets{matching}{except} this site can undo overwrites and deletes for {days}d. {expiry}")
     });
     let ordering = spec.template.ordering.as_ref().map(|ordering| {
@@ -177,7 +175,8 @@ pub(super) fn describe(spec: &SiteReplicationSpec, is_external: bool, has_extern
     });
     if peers.is_empty() {
         let notes = Vec::from_iter(recovery.into_iter().chain(ordering));
-        let removed = "The setting is removed. Whatever a recovery window has kept expires as planned.";
+        let removed =
+            "The setting is removed. Replicated buckets have the default window. What was kept expires as planned.";
         return if notes.is_empty() { vec![removed.into()] } else { notes };
     }
     let mut notes = vec![format!(
@@ -217,18 +216,18 @@ pub(super) fn describe(spec: &SiteReplicationSpec, is_external: bool, has_extern
     notes.extend(
         spec.history_window
             .iter()
-            .map(|it| format!("Overwritten and deleted versions expire at this site after {it}.")),
+            .map(|it| format!("Old versions expire at this site after {it}, unless versioning was asked for.")),
     );
     let unprotected = Unprotected {
+        is_external,
         is_unordered: spec.template.ordering.is_none(),
         withholds_deletes: spec.template.replicate.version_deletes != Switch::Enabled,
-        has_unbounded_history: spec.history_window.is_none(),
     };
     let remedy = if is_external {
         "It needs the bundled store, so add --recovery-window 30d at each bundled site."
     } else {
         "To add one, run: isthmus replicate --all --recovery-window 30d"
     };
-    notes.push(format!("WARNING  {} {remedy}", unprotected.sentence("This site")));
+    notes.extend(unprotected.sentence("This site").map(|lacks| format!("WARNING  {lacks} {remedy}")));
     notes
 }

@@ -66,8 +66,8 @@ impl SiteReplication<'_> {
 
         let first = buckets.first()?;
         let message = format!(
-            "The recovery window ends for {}, so new mistakes there cannot be undone. To keep it, run: isthmus replicate \
-             {first} --recovery-window {}d",
+            "The recovery window ends for {}. Only a bucket that was replicated gets the default one instead. To keep it, run: \
+             isthmus replicate {first} --recovery-window {}d",
             some_of(&buckets, ", "),
             before.recovery_days(first, None)?
         );
@@ -79,14 +79,16 @@ impl SiteReplication<'_> {
         let windows = Vec::from_iter(groups.iter().filter_map(proposed));
         let named = recovery_window::windows_with(&self.local.rules.borrow(), &self.local.site, groups).named;
         let is_bundled = self.local.own().is_ok_and(|own| own.external.is_none());
-        let Some(store) =
-            self.local.provisioning.as_ref().filter(|_| is_bundled && !(windows.is_empty() && named.is_empty()))
-        else {
+        // The end of a window matters too, because the default one can be shorter.
+        let has_windows = !windows.is_empty() || !named.is_empty() || !self.windows().is_empty();
+        let Some(store) = self.local.provisioning.as_ref().filter(|_| is_bundled && has_windows) else {
             return Vec::new();
         };
 
         let why = match store.share_buckets(Request::PreviewWindows { windows, named }).await {
-            Ok(Some(Response::Effects(effects))) => return effects.iter().flat_map(describe).collect(),
+            Ok(Some(Response::Effects(effects))) => {
+                return effects.iter().flat_map(describe).chain(describe_kept(&effects)).collect();
+            }
             Ok(_) => "the store gave an unexpected response".to_owned(),
             Err(error) => error.to_string(),
         };
@@ -150,6 +152,7 @@ fn describe(effect: &WindowEffect) -> Vec<WindowNote> {
         sentences.push("Versioning is turned on.".to_owned());
     }
     match &effect.old_versions {
+        _ if effect.keeps_versions => {}
         Some(old) => sentences.extend(describe_old_versions(effect, old)),
         None => sentences.push("Its own lifecycle rules decide when old versions expire.".into()),
     }
@@ -159,7 +162,7 @@ fn describe(effect: &WindowEffect) -> Vec<WindowNote> {
 
     let limits = [effect.quota_bytes.map(bytes), effect.quota_objects.map(|limit| count(limit, "object"))];
     let limits = Vec::from_iter(limits.into_iter().flatten());
-    if !limits.is_empty() {
+    if !limits.is_empty() && !effect.keeps_versions {
         let period = if effect.old_versions.is_some() { format!("for {days}d") } else { "until it expires".into() };
         let sentence = format!(
             "Whatever is overwritten or deleted counts towards its quota of {} {period}, so writes can be refused. To \
@@ -169,6 +172,22 @@ fn describe(effect: &WindowEffect) -> Vec<WindowNote> {
         notes.push(note(false, &[sentence]));
     }
     notes
+}
+
+/// Names the buckets whose old versions no window expires.
+fn describe_kept(effects: &[WindowEffect]) -> Option<WindowNote> {
+    let buckets = Vec::from_iter(effects.iter().filter(|it| it.keeps_versions).map(|it| it.bucket.as_str()));
+    let bucket = match buckets[..] {
+        [] => return None,
+        [only] => only,
+        _ => "BUCKET",
+    };
+    let message = format!(
+        "{}: Versioning was asked for, so only lifecycle rules expire old versions. To add one, run: isthmus bucket expire \
+         {bucket} --noncurrent 30d",
+        some_of(&buckets, ", ")
+    );
+    Some(WindowNote { is_warning: false, message })
 }
 
 /// Says what happens to the noncurrent versions that a bucket has now.
@@ -210,6 +229,14 @@ mod tests {
     #[test]
     fn a_bucket_in_which_nothing_changes_gets_no_note() {
         assert_eq!(describe(&effect(OldVersions { is_complete: true, ..OldVersions::default() }, true)), []);
+    }
+
+    #[test]
+    fn the_buckets_that_keep_their_versions_share_one_note() {
+        let kept = |name: &str| WindowEffect { bucket: name.into(), keeps_versions: true, ..Default::default() };
+        assert_eq!(describe(&kept("logs")), []);
+        let note = describe_kept(&[kept("logs"), kept("state")]).unwrap().to_string();
+        assert!(note.starts_with("BUCKET  logs, state: Versioning was asked for"), "{note}");
     }
 
     #[test]

@@ -119,7 +119,7 @@ pub(super) fn describe(group: &SiteGroup, patterns: &[String], windows: &Windows
                 "{pattern} keeps its recovery window of {days}d at this site. To end it, run: isthmus replicate {bucket} \
                  --recovery-window none"
             ),
-            None => format!("{pattern} has no recovery window at this site."),
+            None => format!("{pattern} keeps the default recovery window at this site, if it was replicated."),
         });
     }
     notes

@@ -82,34 +82,29 @@ pub(super) fn history_rule(request: &SiteRequest) -> Result<Option<Option<u32>>,
 pub(super) fn describe(request: &SiteRequest, bucket: &str) -> Vec<String> {
     let mut notes = Vec::new();
     match request.spec.get(FIELD).map(Json::as_str) {
-        Some(Some(NONE)) => {
-            notes.push(format!(
-                "{bucket} has no recovery window at this site, so mistakes in it cannot be undone, and no window orders it \
-                 or replicates its permanent deletes. What a window has kept expires as planned."
-            ));
-            notes.push(format!(
-                "It stays versioned while it is replicated, and otherwise until you suspend that. To expire its old \
-                 versions, run: isthmus replicate {bucket} --history-window 1d"
-            ));
-        }
-        Some(Some(days)) => {
-            notes.push(format!("In bucket {bucket} this site can undo overwrites and deletes for {days}."))
-        }
+        Some(Some(NONE)) => notes.push(format!(
+            "Unless {bucket} is replicated, it has no recovery window at this site, so mistakes in it cannot be undone. No \
+             window orders it or replicates its permanent deletes. What a window has kept expires as planned."
+        )),
+        Some(Some(days)) => notes.push(format!(
+            "In bucket {bucket} this site can undo overwrites and deletes for {days}. So can the two-way peers that share \
+             its settings, unless they have their own length for it."
+        )),
         Some(None) => {
-            notes.push(format!("{bucket} now has the recovery window of its rule, its class or the site, if any."))
+            notes.push(format!("{bucket} now has the recovery window of its rule, its class or the site, or the default."))
         }
         None => {}
     }
     match request.spec.get(HISTORY_FIELD).map(Json::as_str) {
         Some(Some(FOREVER)) => notes.push(format!(
-            "No window expires the old versions of {bucket} at this site, but its own lifecycle rules still do. To see \
-             them, run: isthmus bucket lifecycle {bucket}"
+            "No window expires the old versions of {bucket} any more, but its own lifecycle rules still do. To see them, \
+             run: isthmus bucket lifecycle {bucket}"
         )),
-        Some(None) => notes.push(format!("The old versions of {bucket} now expire with its windows, if it has any.")),
+        Some(None) => notes.push(format!(
+            "The old versions of {bucket} now expire with its windows, unless versioning was asked for or its history \
+             window has been {FOREVER}."
+        )),
         Some(Some(_)) | None => {}
-    }
-    if !notes.is_empty() {
-        notes.push("Each site has its own windows, so repeat the command wherever the bucket needs the same.".into());
     }
     notes
 }

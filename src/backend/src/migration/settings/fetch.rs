@@ -133,7 +133,11 @@ async fn get(rest: &Rest, bucket: &str, kind: Kind) -> Result<Answer, s3::Error>
 }
 
 async fn get_once(rest: &Rest, bucket: &str, kind: Kind) -> Result<Answer, s3::Error> {
-    let response = rest.object(Method::GET, bucket, "").query(kind.query, "").send_unchecked().await?;
+    let mut request = rest.object(Method::GET, bucket, "").query(kind.query, "");
+    if kind == VERSIONING {
+        request = request.header(storage_s3::ACTUAL_VERSIONING, "true");
+    }
+    let response = request.send_unchecked().await?;
     let status = response.status.as_u16();
     if !matches!(status, 200 | 404 | 501) {
         return Err(response.into_error().await);

@@ -10,6 +10,7 @@ pub(super) fn declared(spec: &BucketSpec, admitted: &Admitted) -> Declared {
     let retention = spec.object_lock.as_ref().and_then(|lock| lock.default_retention.as_ref());
     Declared {
         versioning: admitted.versioning.map(|versioning| versioning == Versioning::Enabled),
+        requests_versioning: spec.versioning == Some(Versioning::Enabled),
         object_lock: spec.object_lock.is_some(),
         retention: retention
             .map(|it| Retention { is_compliance: it.mode == RetentionMode::Compliance, days: it.days.unsigned_abs() }),

@@ -113,12 +113,11 @@ impl PeerWindows {
 
     /// Describes the recovery windows of the requested buckets. A peer learns nothing about a bucket to which it may not write.
     fn protections(&self, peer: &str, request: &Request) -> Protections {
-        let windows = self.members.windows.lock().clone();
         let doc = self.published.borrow().peers.get(peer).cloned();
         let protection = |bucket: &String| {
             let grant = doc.as_ref()?.grant(bucket)?;
             let class = self.members.binding(peer, bucket).and_then(|binding| binding.class);
-            let has_window = windows.recovery_days(bucket, class.as_deref()).is_some();
+            let has_window = self.members.has_explicit_window(bucket, class.as_deref());
             Some(Protection { has_window, accepts_deletes: grant.version_deletes })
         };
         request.buckets.keys().map(|bucket| (bucket.clone(), protection(bucket).unwrap_or_default())).collect()
