@@ -1,6 +1,7 @@
 //! Tests getting data back, and removing it for good: the recovery window, restores, views of the past and erasure.
 pub mod adding_windows;
 pub mod bucket_windows;
+pub mod default_window;
 pub mod erasure;
 pub mod from_peers;
 pub mod restore;

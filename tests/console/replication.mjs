@@ -45,7 +45,7 @@ await run({
     await fra.inspect("rule-form");
     await fra.fill({ "Recovery window": "" });
     await fra.click("Create rule");
-    await fra.sees("photos has no recovery window");
+    await fra.sees("photos has no explicit recovery window");
     await fra.sees("This site sends photos to ams, and receives its writes.");
     await fra.follow("Open the bucket");
     await fra.follow("cat.txt");

@@ -63,7 +63,7 @@ async fn a_forced_failover_lists_late_writes_and_no_old_manifest_reverses_it() {
     let late: Json = serde_json::from_str(&ams.until_succeeds("failover late-writes -o json").await).unwrap();
     let writes = late["writes"].as_array().unwrap();
     let found = Json::from_iter(writes.iter().map(|write| json!([write["key"], write["is_latest"]])));
-    assert_eq!(found, json!([["late", true], ["rewritten", false]]), "{late:#}");
+    assert_eq!(found, json!([["late", false], ["rewritten", false]]), "{late:#}");
     assert!(late["outages"][0]["missing_since"].as_u64() <= writes[0]["written_at"].as_u64(), "{late:#}");
 
     ams.until_prints("failover status", &["fra has returned"]).await;

@@ -127,8 +127,11 @@ pub async fn until_has(client: &Client, bucket: &str, key: &str, is_present: boo
         .await;
 }
 
+/// Whether a bucket has versioning, whoever has enabled it.
 pub async fn is_versioned(client: &Client, bucket: &str) -> bool {
-    client.get_bucket_versioning().bucket(bucket).send().await.expect("the bucket exists").status.is_some()
+    let request = client.get_bucket_versioning().bucket(bucket).customize();
+    let request = request.mutate_request(|it| _ = it.headers_mut().insert(storage_s3::ACTUAL_VERSIONING, "true"));
+    request.send().await.expect("the bucket exists").status.is_some()
 }
 
 /// Writes a file of master keys with these names.

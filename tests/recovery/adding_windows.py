@@ -185,7 +185,7 @@ def plant_canaries(sites: list[Site]) -> None:
     for site in sites:
         # A standby gets the canary of the active site.
         with suppress(AssertionError):
-            site.run(f"bucket add {CANARY}", check=False)
+            site.run(f"bucket add {CANARY} --no-versioning", check=False)
             for _ in range(2):
                 site.s3.call("PUT", f"/{CANARY}/{site.name}", b"canary")
     until("the canaries", lambda: all(2 in count_canaries(site).values() for site in sites))
@@ -200,14 +200,17 @@ def announced(output: str, bucket: str) -> int:
     return sum(map(int, re.findall(r"(\d+) old versions? \(\S+\) will (?:be deleted|expire)", "".join(lines[-1:]))))
 
 
-def check(site: Site, output: str, lost: set[tuple[str, str, str]], at_peers: list[Contents]) -> None:
-    """`lost` are the versions that only the site with the window has lost."""
+def check(
+    site: Site, output: str, outputs: list[str], lost: set[tuple[str, str, str]], at_peers: list[Contents]
+) -> None:
+    """`lost` are the versions that only the site with the window has lost. A peer can set a bucket's window too."""
     for bucket in {bucket for bucket, _, _ in lost}:
         versions = {it for it in lost if it[0] == bucket}
         if re.search(rf"(?m)^(Deletes of versions|BUCKET  {re.escape(bucket)}: Permanent).*including earlier", output):
             peers = [peer for peer in at_peers if any(it[0] == bucket for it in peer)]
             versions = {it for it in versions if all(it in peer for peer in peers)}
-        assert len(versions) <= announced(output, bucket), f"{site.name} has lost {sorted(versions)}"
+        most = max(announced(it, bucket) for it in outputs)
+        assert len(versions) <= most, f"{site.name} has lost {sorted(versions)}"
 
 
 def main(root: Path) -> None:
@@ -231,7 +234,7 @@ def main(root: Path) -> None:
         has_scanned()
         for site, control, had, output in zip(sites, controls, before, outputs, strict=True):
             has, anyway = listed(site), had.keys() - listed(control)
-            check(site, output, had.keys() - has - anyway, [other for other in before if other is not had])
+            check(site, output, outputs, had.keys() - has - anyway, [other for other in before if other is not had])
 
     for days in (0, 10, 25, 25):
         clock.elapse(days * DAY)

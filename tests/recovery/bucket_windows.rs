@@ -62,7 +62,7 @@ async fn a_window_applies_to_earlier_rules_and_names_those_that_it_leaves() {
     let [fra, ams] = sites.first();
     for (bucket, direction) in [("both", "with"), ("one-way", "to"), ("chosen", "to"), ("edited", "to")] {
         fra.create_bucket(bucket).await;
-        let lacks = "has no recovery window: mistakes cannot be undone, replicas are unordered, permanent deletes stay";
+        let lacks = "has no explicit recovery window: replicas are unordered, permanent deletes stay";
         assert_says(&fra.run(&format!("replicate {bucket} --{direction} ams"), 0).await, &[lacks]);
     }
     fra.run("rule set chosen-to-ams --ordering none", 0).await;
@@ -113,7 +113,7 @@ async fn the_settings_of_a_named_bucket_win_over_those_of_the_site() {
         ("--recovery-window auto", "30 days", of_site, "30", of_window),
         ("--history-window 7d", "30 days", of_site, "7", of_rule),
         ("--history-window forever", "30 days", of_site, "none", own),
-        ("--history-window auto --recovery-window none", "none", own, "none", "the default"),
+        ("--history-window auto --recovery-window none", "30 days", of_site, "none", "versioning, which was asked for"),
     ] {
         fra.run(&format!("replicate scratch {options}"), 0).await;
         let shown =
@@ -165,7 +165,7 @@ async fn an_invitation_carries_its_window_unless_the_invited_site_has_chosen() {
     let [fra, ams, waw] = sites.first();
     fra.create_bucket("photos").await;
     waw.run("replicate --all --recovery-window 3d", 0).await;
-    for (site, options, days) in [(ams, " --recovery-window 12d", 12), (waw, "", 3)] {
+    for (site, options, days) in [(ams, " --recovery-window 45d", 45), (waw, "", 3)] {
         let invitation = fra.run(&format!("peer invite {} --all{options}", site.name), 0).await;
         let token = invitation.split_whitespace().find(|word| word.starts_with("isthmus1-")).expect(&invitation);
         assert_says(&site.run(&format!("peer join {token} --all"), 0).await, &["REPLICATED", &format!("for {days}d")]);
@@ -184,7 +184,7 @@ async fn the_advice_of_a_single_bucket_works_when_pasted_and_a_dry_run_shows_its
     let planned = fra.run("replicate photos --with ams --recovery-window 30d --dry-run", 0).await;
     assert_says(
         &planned,
-        &["ordering: CommitOrder", "versionDeletes: Enabled", "recoveryWindow: 30d", "1 old version"],
+        &["ordering: CommitOrder", "versionDeletes: Enabled", "recoveryWindow: 30d", "Versioning was asked for"],
     );
     let planned = fra.run("replicate photos --with ams --history-window 9d --dry-run", 0).await;
     assert_says(&planned, &["kind: ReplicationRule", "0 old versions are past the window"]);

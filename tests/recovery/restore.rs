@@ -266,7 +266,7 @@ async fn a_doubtful_time_an_empty_result_and_a_full_quota_change_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_site_without_a_window_doubts_its_own_history_and_restores_from_its_archive() {
+async fn a_site_that_has_freed_its_history_restores_from_its_archive() {
     let sites = Sites::start(2).await;
     let [fra, vault] = sites.first();
     vault.run("replicate --all --from fra --exclude private --recovery-window 30d --no-wait", 0).await;
@@ -278,7 +278,8 @@ async fn a_site_without_a_window_doubts_its_own_history_and_restores_from_its_ar
     let good = moment().await;
     fra.until_succeeds("replicate --all --to ams").await;
     delete(fra, "a", id).await;
-    assert_contains(&restore(fra, &format!("{good} --yes"), 1).await, &["PARTIAL", "no recovery window"]);
+    fra.run("bucket free data --yes", 0).await;
+    assert_contains(&restore(fra, &format!("{good} --yes"), 1).await, &["REFUSED", "the earliest time"]);
     restore(fra, &format!("{good} --from ams --yes"), 0).await;
     assert!(contents(fra, BUCKET).await == format!("a={large} b="));
     assert_contains(&fra.run("bucket restore private --from ams", 64).await, &["not replicated with fra"]);

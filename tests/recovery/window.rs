@@ -104,22 +104,26 @@ async fn setting_a_window_says_what_it_changes_in_each_bucket() {
         fra.put("state", "key").await;
     }
 
-    let stays = "state: 2 old versions (6B) will stay. To delete them instead, run: isthmus bucket expire state --noncurrent 30d --site";
+    let stays = "state: Versioning was asked for, so only lifecycle rules expire old versions.";
     let quota = "scratch: Whatever is overwritten or deleted counts towards its quota of 1.0MiB for 30d";
+    let mut said = String::new();
     for options in ["--dry-run", ""] {
         let line = format!("replicate --all --recovery-window 30d --site {} {options}", fra.socket().display());
-        let said = fra.run(line.trim(), 0).await;
+        said = fra.run(line.trim(), 0).await;
         assert_says(&said, &[stays, quota, "scratch: Versioning is turned on.", "run: isthmus bucket list"]);
     }
     until_kept(fra, "state", (Some(30), 0)).await;
     let again = fra.run("replicate --all --recovery-window 30d", 0).await;
     assert!(!again.contains("BUCKET"), "nothing changes a second time: {again}");
 
-    fra.put("state", "key").await;
+    for bucket in ["state", "scratch", "scratch"] {
+        fra.put(bucket, "key").await;
+    }
     let shorter = fra.run("replicate --all --recovery-window 7d", 0).await;
-    assert_says(&shorter, &["state: 1 old version (3B) will expire within 7d. 2 old versions (6B) will stay"]);
+    assert_says(&shorter, &["scratch: 1 old version (3B) will expire within 7d."]);
+    assert!(!shorter.contains("state:"), "{shorter}");
 
-    let remedy = shorter.lines().find_map(|line| line.split_once("instead, run: isthmus ")).expect(&shorter).1;
+    let remedy = said.lines().find_map(|line| line.split_once("To add one, run: isthmus ")).expect(&said).1;
     assert_says(&fra.run(remedy, 0).await, &["SET  the rules were applied"]);
 }
 
@@ -200,7 +204,7 @@ async fn only_unseen_writes_and_locks_keep_a_deleted_bucket() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn the_printed_commands_adopt_the_window_and_no_peer_ends_it() {
+async fn the_printed_command_gives_the_peer_the_window_and_no_peer_ends_it() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();
     fra.create_bucket("media").await;
@@ -209,7 +213,7 @@ async fn the_printed_commands_adopt_the_window_and_no_peer_ends_it() {
     fra.put("media", "early").await;
     ams.until_has("media", "early").await;
     let adopt = "replicate --all --recovery-window 9d";
-    fra.until_prints("status", &["HEALTHY", adopt]).await;
+    fra.until_succeeds("status").await;
     fra.run(adopt, 0).await;
     fra.until_degraded(&format!("run at ams: isthmus {adopt}")).await;
 
@@ -278,12 +282,13 @@ async fn a_class_and_a_single_bucket_have_windows_of_their_own() {
     fra.team("team-ml").bucket("runs", json!({}));
     tokio::join!(fra.create_bucket("single"), fra.create_bucket("other"));
     fra.run("replicate single --with ams --recovery-window 5d", 0).await;
-    for (bucket, days) in [("team-ml-runs", 7), ("single", 5)] {
+    // A peer's proposal does not shorten the default window.
+    for (bucket, at_fra, at_ams) in [("team-ml-runs", 7, 7), ("single", 5, 30)] {
         ams.until_bucket(bucket, true).await;
         fra.put(bucket, "key").await;
         ams.until_has(bucket, "key").await;
         ams.purge(bucket).await;
-        for site in [fra, ams] {
+        for (site, days) in [(fra, at_fra), (ams, at_ams)] {
             until_keys(site, bucket, &[]).await;
             until_kept(site, bucket, (Some(days), 3)).await;
         }

@@ -187,8 +187,7 @@ async fn an_archive_gets_only_what_both_sites_enable() {
     };
     let has_window = async || fra.run("bucket lifecycle media", 0).await.contains("isthmus-history-window");
     assert_eq!(shared().await, [false, false]);
-    assert!(!has_window().await);
-    assert_says(&fra.run("bucket show media", 0).await, &["history days     none"]);
+    assert_says(&fra.run("bucket show media", 0).await, &["history days     30"]);
     assert_says(&fra.run("replicate --all --with ams", 64).await, &["another direction"]);
 
     let wider = "replicate --all --to ams --settings --accounts --version-deletes --history-window 7d --no-wait";

@@ -4,6 +4,7 @@ mod clients;
 mod conflicts;
 mod earlier_history;
 mod expiry;
+mod keeping;
 mod power_cuts;
 mod settings;
 mod simulation;

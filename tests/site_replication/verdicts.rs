@@ -63,7 +63,7 @@ async fn versions_that_a_third_site_will_never_get_are_reported_until_the_mesh_i
     fra.until_has("media", "of-ams").await;
 
     let never = "waw will never get 1 version (6B) of bucket media that ams wrote";
-    fra.until_prints("status", &["DEGRADED", never, "HISTORY"]).await;
+    fra.until_prints("status", &["DEGRADED", never]).await;
     assert_contains(&fra.run("rule verify media-to-waw", 1).await, &["DIFFERENT", "of-ams", never]);
     fra.run("rule verify media-to-ams", 0).await;
     let plan = fra.until_prints("failover plan waw", &["1 VERSION  (", never]).await;
@@ -184,7 +184,9 @@ async fn members_show_their_settings_accounts_roles_and_excluded_buckets() {
     fra.create_bucket("scratch").await;
     let view = fra.until_prints("status --all", &["HEALTHY", "scratch (empty)", "everything that ams wrote"]).await;
     assert!(!view.contains("HISTORY"), "{view}");
-    ams.until_prints("status", &["free no space in media"]).await;
+    fra.run("bucket set media --versioning on", 0).await;
+    fra.put("media", "a").await;
+    ams.until_prints("status", &["free no space in media", "isthmus bucket expire media --noncurrent"]).await;
     let lags = r#""has_settings":true,"settings_lag_seconds":0.0,"has_accounts":true,"accounts_lag_seconds":0.0"#;
     fra.until_prints("status --all -o json", &[lags]).await;
 

@@ -9,13 +9,13 @@ from harness.s3 import translated_errors
 
 from . import contents
 from .clock import DAY
-from .model import Bucket, Expiry, History, Version
+from .model import LEDGER, Bucket, Expiry, History, Version
 from .s3 import Entry, etag
 from .sites import Site
 from .world import World
 
 # The README's bucket, one with Object Lock, and one that is removed and created again.
-PHOTOS, LEDGER, SCRATCH = "photos", "ledger", "scratch"
+PHOTOS, SCRATCH = "photos", "scratch"
 # Expiry rules cover this prefix. Data is deleted permanently only elsewhere, so that one version expires at all sites.
 EXPIRING = "logs/"
 # There are few keys, so that actions meet.

@@ -6,7 +6,7 @@ from harness.expect import expect
 from harness.s3 import translated_errors
 
 from .clock import DAY
-from .model import Bucket, History
+from .model import LEDGER, Bucket, History
 from .s3 import etag
 from .sites import Site
 from .world import World
@@ -69,6 +69,8 @@ def check_data(world: World, site: Site) -> None:
 def check_expired(world: World, site: Site, day: int) -> None:
     """Checks that the history window has removed what was due on that day."""
     for name, bucket in world.model.items():
+        if name == LEDGER:
+            continue
         held = {entry.version_id for entry in site.s3.entries(name)}
         for key, history in bucket.keys.items():
             kept = [version.label for version in history.overdue(day) if version.version_id in held]

@@ -8,6 +8,7 @@ from harness.s3 import RequestFailed, translated_errors
 
 from . import contents
 from .clock import DAY
+from .model import LEDGER
 from .sites import Site
 from .world import World
 
@@ -54,7 +55,8 @@ def _check_rules(world: World, sites: list[Site]) -> None:
 
 def _await_scans(world: World, sites: list[Site]) -> None:
     midnight = (world.clock.today() + 1) * DAY
-    pending = [(site, bucket) for site in sites for bucket in (*world.model, *world.own_buckets)]
+    scanned = [name for name, bucket in world.model.items() if name != LEDGER or bucket.expiry]
+    pending = [(site, bucket) for site in sites for bucket in (*scanned, *world.own_buckets)]
     undisturbed_until = 0.0
     pause_seconds = UNDISTURBED_SECONDS
 

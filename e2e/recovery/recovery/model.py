@@ -14,6 +14,8 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+# The bucket with Object Lock. No window expires its old versions.
+LEDGER = "ledger"
 WINDOW_DAYS = 30
 ARCHIVE_WINDOW_DAYS = 365
 ARCHIVE = "vault"

@@ -9,7 +9,7 @@ use storage_core::team_buckets;
 use storage_drive::Drive;
 use storage_model::version::Origin;
 use storage_node::StoreNode;
-use storage_object::{DocumentKind, Error, NewObject, Objects, Versioning};
+use storage_object::{Bucket, DocumentKind, Error, NewObject, Objects, Versioning};
 use storage_services::account::{AccountRequest, GivenKey, Secret};
 use storage_services::config::Settings;
 use storage_test_support::memory::MemoryDrive;
@@ -199,8 +199,10 @@ impl Store {
         Box::pin(self.node.accounts().carry_out(AccountRequest::RemoveUser { user: user.into() })).await.unwrap();
     }
 
+    /// Creates the bucket as a client of a replicated site does, without asking for its versioning.
     pub async fn create(&self) {
-        self.objects.buckets.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
+        let bucket = self.objects.buckets.new_bucket(BUCKET, Versioning::Enabled);
+        self.objects.buckets.insert_bucket(Bucket { is_versioning_requested: false, ..bucket }).await.unwrap();
     }
 
     pub async fn put(&self) {

@@ -1,0 +1,96 @@
+//! What a bucket keeps travels with it: whether somebody has asked for versioning, and the length of its own window.
+use super::stores::{BUCKET, Store, everything, exchange};
+use serde_json::json;
+use storage_core::shared_buckets::{
+    BucketState, Flows, KeepSetting, NamedWindow, Overrides, Request, Response, Scope, UNLIMITED_DAYS, Windows,
+};
+use storage_object::Versioning;
+
+/// Shares the buckets with the other store under the default window, or with a length for the bucket.
+async fn configure(store: &Store, scope: Scope, own_days: Option<u32>) {
+    let peer = if store.name == "fra" { "ams" } else { "fra" };
+    let window = own_days.map(|days| NamedWindow { days: Some(days), resource: "SiteReplication own".into() });
+    let own = window.map(|window| (BUCKET.to_owned(), Overrides { recovery: Some(window), kept_by: None }));
+    let windows = Windows { general: Vec::new(), named: own.into_iter().collect() };
+    let peers = [(peer.to_owned(), vec![scope])].into();
+    store.ask(Request::ConfigureDefaults { peers, windows, flows: Flows::default() }).await;
+}
+
+async fn store(name: &'static str, scope: Scope) -> Store {
+    let store = Store::simulated(name).await;
+    configure(&store, scope, None).await;
+    store
+}
+
+/// Returns the days of the bucket's recovery window, and those after which its old versions expire.
+async fn days(store: &Store) -> (Option<u32>, Option<u32>) {
+    let held = store.objects.buckets.stored_bucket(BUCKET).await.unwrap();
+    let window = held.sharing.as_ref().and_then(|sharing| sharing.recovery);
+    (window.map(|it| it.days), held.history_limit().map(|it| it.days))
+}
+
+#[tokio::test]
+async fn a_rebuilt_site_gets_back_the_request_for_versioning_and_the_length() {
+    let (fra, ams) = (store("fra", everything()).await, store("ams", everything()).await);
+    fra.create().await;
+    exchange(&fra, &ams).await;
+    assert_eq!([days(&fra).await, days(&ams).await], [(Some(30), Some(30)); 2]);
+
+    ams.objects.bucket_admin.set_versioning(BUCKET, Versioning::Enabled).await.unwrap();
+    assert_eq!(days(&ams).await, (Some(30), None));
+    configure(&fra, everything(), Some(365)).await;
+    exchange(&fra, &ams).await;
+    assert_eq!([days(&fra).await, days(&ams).await], [(Some(365), None); 2]);
+    fra.expect(&ams, BucketState::InSync, "").await;
+
+    let rebuilt = store("fra", everything()).await;
+    exchange(&rebuilt, &ams).await;
+    assert_eq!([days(&rebuilt).await, days(&ams).await], [(Some(365), None); 2]);
+}
+
+#[tokio::test]
+async fn only_a_two_way_peer_that_shares_settings_shortens_a_window() {
+    for (scope, expected) in [
+        (everything(), (Some(2), Some(2))),
+        (Scope { settings: false, ..everything() }, (Some(30), Some(30))),
+        (Scope { sends: false, ..everything() }, (Some(UNLIMITED_DAYS), None)),
+    ] {
+        let (fra, ams) = (store("fra", everything()).await, store("ams", scope).await);
+        fra.create().await;
+        configure(&fra, everything(), Some(2)).await;
+        exchange(&fra, &ams).await;
+        assert_eq!(days(&ams).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_copy_from_an_earlier_release_keeps_its_versions_unless_a_window_expires_them_there() {
+    for (expires_there, history_days) in [(false, None), (true, Some(30))] {
+        let (fra, ams) = (store("fra", everything()).await, store("ams", everything()).await);
+        fra.create().await;
+        let mut message = json!(fra.message_for(&ams).await);
+        message["notices"][BUCKET].as_object_mut().unwrap().remove("keep").unwrap();
+        if !expires_there {
+            message.as_object_mut().unwrap().remove("window_starts").unwrap();
+        }
+        ams.answer(&fra, &serde_json::from_value(message).unwrap()).await;
+        assert_eq!(days(&ams).await, (Some(30), history_days));
+    }
+}
+
+#[tokio::test]
+async fn the_setting_of_a_bucket_with_a_written_rule_is_merged_on_request() {
+    let fra = Store::simulated("fra").await;
+    fra.create().await;
+    let mut flows = Flows::default();
+    flows.peers.entry("ams".into()).or_default().sent.insert(BUCKET.into());
+    fra.ask(Request::ConfigureDefaults { peers: Default::default(), windows: Windows::default(), flows }).await;
+    assert_eq!(days(&fra).await, (Some(30), Some(30)));
+
+    let mut theirs = KeepSetting { is_versioning_requested: true, ..KeepSetting::default() };
+    theirs.lengths.write("ams", Some(90), 1);
+    fra.ask(Request::MergeKeep { bucket: BUCKET.into(), theirs, may_shorten: false }).await;
+    assert_eq!(days(&fra).await, (Some(90), None));
+    let Response::Keep(ours) = fra.ask(Request::Keep { bucket: BUCKET.into() }).await else { panic!("no setting") };
+    assert_eq!((ours.is_versioning_requested, ours.lengths.minimum_days()), (true, Some(90)));
+}
