@@ -53,7 +53,7 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
         "bucket-check/orders/ams catch-up-check \
          certificate/peer-listener certificate/peer/ams changed-buckets consumer-cleanup destinations \
          drill-cleanup drill-deadlines health/consumers health/journal health/store jobs journal-reload lag-history \
-         link-leases link-planner lost-versions migrations peer-users received/ams resources restores resync stale-chunks store-users \
+         lifecycle-sources link-leases link-planner lost-versions migrations peer-users received/ams resources restores resync stale-chunks store-users \
          suspensions unsent-versions verify/orders/ams"
     );
 

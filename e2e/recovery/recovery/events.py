@@ -45,13 +45,16 @@ def kill(world: World) -> None:
 
 
 def long_outage(world: World) -> None:
-    """A member is down for longer than the history window."""
+    """A member is down for longer than the history window. The others expire nothing until it is back."""
     site = world.random.choice(world.members)
     site.kill()
     clients.work(world, world.members_without(site), EVERYTHING)
-    lifecycle.pass_days(world, world.random.choice(MONTHS_DAYS), world.members_without(site))
+    world.clock.skip_days(world.random.choice(MONTHS_DAYS) - 2)
+    for bucket in world.model.values():
+        bucket.expire(world.clock.today())
     site.start()
     checks.probe(world, site)
+    lifecycle.pass_days(world, 2, world.members)
 
 
 def long_absence(world: World) -> None:

@@ -49,7 +49,7 @@ def undo_expiry(world: World) -> None:
 
 
 def waiting_restore(world: World) -> None:
-    """A restore waits for a peer for days. It then rolls that peer's write back, and leaves expired objects alone."""
+    """A restore waits for a peer for days. It then rolls that peer's write back, and old objects expire."""
     bucket = "journals"
     site, peer = world.random.sample(world.members, 2)
     with own_bucket(world, bucket):
@@ -63,13 +63,14 @@ def waiting_restore(world: World) -> None:
         answer = past.attempt(world, moment, site, "--timeout 1s")
         expect(answer.lines("WAITING"), f"{peer} is down, but {answer}")
 
-        lifecycle.pass_days(world, 6, world.members_without(peer))
-        expected = {key: content for key, content in moment.sights[site].objects.items() if EXPIRING not in key}
-        expect(site.s3.objects(bucket).keys() == expected.keys(), f"{EXPIRING} has not expired at {site}")
+        world.clock.skip_days(6)
+        world.clock.elapse(lifecycle.LOOK_SECONDS)
+        expect(f"{EXPIRING}1" in site.s3.objects(bucket), f"{EXPIRING} has expired at {site}, although {peer} is down")
         peer.start()
         report = obstacles.await_restore(world, site, bucket)
-        sight.forbid(sight.differences(sight.objects(site.s3, bucket), expected), f"{site} is wrong", report)
         lifecycle.pass_days(world, 1, world.members)
+        expected = {key: content for key, content in moment.sights[site].objects.items() if EXPIRING not in key}
+        sight.forbid(sight.differences(sight.objects(site.s3, bucket), expected), f"{site} is wrong", report)
         own.await_agreement(world, bucket)
 
 

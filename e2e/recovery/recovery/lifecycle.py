@@ -67,12 +67,8 @@ def _await_scans(world: World, sites: list[Site]) -> None:
             state = site.report(f"bucket lifecycle {bucket}")["state"]
             expect(state["next_millis"], f"{site} is scanning {bucket}, or has no history window for it")
             begins = state["next_millis"] / 1000
-            # A scan that had to skip versions for an absent member is repeated every hour.
-            has_scanned = state["pass"]["begun_millis"] / 1000 >= midnight - DAY
             has_seen_rules = state["pass"]["ended_millis"] is not None
-            is_done = (has_seen_rules and begins >= midnight) or (
-                has_scanned and state["pass"]["lacking"] and sites != world.members
-            )
+            is_done = has_seen_rules and begins >= midnight
             if not is_done and time.monotonic() > undisturbed_until:
                 if begins < midnight:
                     world.clock.skip_to(begins)

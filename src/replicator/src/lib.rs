@@ -41,6 +41,7 @@ use isthmus_rule::refs::Refs;
 use isthmus_rule::{Resources, SiteDoc};
 use isthmus_telemetry::service_gauges;
 use monitoring::link_status::LinkStatus;
+use monitoring::received::lifecycle::LifecycleSources;
 use operations::consumers::Consumers;
 use operations::coordination::Coordination;
 use operations::jobs::{JobRunner, Jobs};
@@ -104,6 +105,7 @@ pub struct Replicator {
     status: LinkStatus,
     elsewhere: Arc<monitoring::elsewhere::Elsewhere>,
     pub(crate) received: Arc<monitoring::received::Receipts>,
+    lifecycle_sources: LifecycleSources,
     suspensions: Arc<SuspensionStore>,
     verifications: Arc<Verifications>,
     pub jobs: Arc<Jobs>,
@@ -251,6 +253,7 @@ impl Replicator {
             commands: Commands { journal, migrations: migrations.clone(), status: status.clone(), outages },
             explainer: Explainer { site_id: site_id.clone(), status: status.clone() },
             elsewhere,
+            lifecycle_sources: with_clones!(LifecycleSources::new(received, grants)),
             received,
             site,
             site_id,
@@ -355,6 +358,7 @@ impl Replicator {
             stopping.run_until_cancelled(self.resync.run()),
             stopping.run_until_cancelled(self.completeness.run()),
             stopping.run_until_cancelled(self.received.clone().run()),
+            stopping.run_until_cancelled(self.lifecycle_sources.run(|| self.is_ready() && !self.members.is_loading())),
             stopping.run_until_cancelled(self.lost_data.run(|| self.is_ready())),
             stopping.run_until_cancelled(self.consumers.drop_orphans(|| self.is_ready() && !self.members.is_loading()))
         );
@@ -503,6 +507,7 @@ impl Replicator {
             self.resync.conditions(),
             self.received.conditions(&links),
             self.received.duplicates(),
+            self.lifecycle_sources.conditions(),
             consistency.iter().flat_map(|it| [it.condition(), it.window_condition()]).flatten().collect(),
             journal_failure.iter().map(|failure| failure.condition(&self.site)).collect(),
         ];

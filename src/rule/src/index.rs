@@ -47,6 +47,11 @@ impl Index {
         self.rules.get(bucket).into_iter().flatten().filter_map(move |name| set.rules.get(name))
     }
 
+    /// Whether a rule sends a local bucket to a peer.
+    pub fn sends(&self, set: &Resources, bucket: &str, peer: &str) -> bool {
+        self.rules(set, bucket).any(|rule| rule.destinations.iter().any(|to| to.peer == peer))
+    }
+
     /// Returns a set that has nothing but the rules of a local bucket.
     pub fn subset(&self, set: &Resources, bucket: &str) -> Resources {
         let rules = self.rules(set, bucket).map(|rule| (rule.name.clone(), rule.clone())).collect();

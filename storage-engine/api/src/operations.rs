@@ -32,6 +32,7 @@ use std::time::Duration;
 use storage_core::feed::activity::{self, Activity};
 use storage_core::feed::delivery::{Destinations, Progress};
 use storage_core::feed::{Backlog, Cursor, FeedBatch, Interest};
+use storage_core::lifecycle::sources::{self, Receipts, Waits};
 use storage_core::worker::WorkerStatus;
 use storage_core::{shared_buckets, team_buckets};
 use storage_model::version::{Hlc, Version, VersionId};
@@ -273,6 +274,13 @@ operations! {
             wire: json(serving::OPERATION),
             send: Repeated(HEALTH_TIMEOUT),
             run: Ok(Some(serving::exchange(objects, verdict).await)),
+        }
+
+        /// Says what the site has received of the buckets whose lifecycle scans wait, and returns the scans that still do.
+        fn lifecycle_sources(receipts: Receipts) -> Option<Waits> {
+            wire: json(sources::OPERATION),
+            send: Repeated(BRIEF),
+            run: Ok(Some(objects.lifecycles.take_receipts(&receipts))),
         }
 
         /// Executes a request about the forwarding of a migration.

@@ -1,7 +1,8 @@
 //! Bucket lifecycle rules, which expire or transition old versions, delete markers and multipart uploads. Pure.
 //!
 //! `document` parses the S3 configuration, and `due` computes which action is due, when, and by which rule. `earlier`
-//! keeps a history window away from the versions that were old before it began.
+//! keeps a history window away from the versions that were old before it began. `sources` decides how long a scan waits
+//! for the changes of other sites.
 //! `object/src/background/lifecycle.rs` applies the actions.
 //!
 //! Source: Amazon S3 User Guide, "Lifecycle configuration elements" and "Expiring objects".
@@ -9,6 +10,7 @@ mod document;
 mod due;
 mod earlier;
 mod minimum;
+pub mod sources;
 #[cfg(test)]
 mod tests;
 

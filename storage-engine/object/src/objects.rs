@@ -179,7 +179,8 @@ impl Objects {
         let publisher = shared! { Publisher::new(replicas, feed) };
         let copies = shared! { Copies::new(replicas, operations, publisher) };
         let migrations = shared! { Migrations::new(bucket_admin, cluster) };
-        let lifecycles = shared! { Lifecycles { sets, system, buckets, tiers, packs, operations } };
+        let waiting = Default::default();
+        let lifecycles = shared! { Lifecycles { sets, system, buckets, tiers, packs, operations; waiting } };
         let windows = shared! { Windows::new(sets, buckets, writer) };
         let space = shared! { SpaceCounter::new(sets, system, buckets) };
         let drains = Default::default();

@@ -3,10 +3,12 @@
 //! Only the sender knows what it has not sent, so `contact` asks each peer, whose `sender` sums up its links (`progress`).
 //! `figures` keeps the resulting `table` for the time when the peer is gone. `catch_up` decides on the store's health URLs, and
 //! `stall` on the health of an archive. The same requests show whether a site has two running `instances`.
+//! `lifecycle` passes the times on to the store, whose lifecycle scans wait for them.
 mod catch_up;
 mod contact;
 pub(crate) mod figures;
 mod instances;
+pub(crate) mod lifecycle;
 mod progress;
 pub(crate) mod sender;
 mod stall;

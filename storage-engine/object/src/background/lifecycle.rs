@@ -8,7 +8,8 @@
 //! and `early` frees what a recovery window holds.
 //!
 //! A version is skipped while it is under retention or legal hold, or while a registered change feed consumer has not
-//! received it. `late_writes` keeps the versions that an operator may still accept after a forced failover.
+//! received it. `late_writes` keeps the versions that an operator may still accept after a forced failover. `sources` makes
+//! a whole scan wait for the changes of the sites that can cancel an expiry.
 mod early;
 mod forecast;
 mod late_writes;
@@ -16,6 +17,7 @@ mod moves;
 mod pass;
 mod preview;
 pub(crate) mod removal;
+mod sources;
 pub(crate) mod walk;
 
 pub(crate) use forecast::Lifecycles;
@@ -38,6 +40,7 @@ use crate::{Bucket, DocumentKind, Error};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use removal::Remover;
+use sources::{Clearance, DueScan};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -146,7 +149,11 @@ impl Expirer {
                             sleep(Duration::from_secs(1)).await;
                         }
                     };
-                    if is_behind { _ = timeout(LOOK_EVERY, caught_up).await } else { sleep(LOOK_EVERY).await }
+                    if is_behind {
+                        _ = timeout(LOOK_EVERY, caught_up).await;
+                    } else {
+                        _ = timeout(LOOK_EVERY, self.lifecycles.waiting.released.notified()).await;
+                    }
                 }
             }
         };
@@ -167,7 +174,7 @@ impl Expirer {
         match self.freshness.update_freshness(None).freshness {
             Freshness::Unchecked => began.elapsed() < VERDICT_TIMEOUT,
             Freshness::Resyncing | Freshness::CatchingUp => true,
-            Freshness::Current => false,
+            Freshness::Current => !self.lifecycles.waiting.were_asked_for() && began.elapsed() < sources::SILENCE_MAX,
         }
     }
 
@@ -191,6 +198,7 @@ impl Expirer {
                 ),
             }
         }
+        self.lifecycles.waiting.forget_others();
         is_busy |= Box::pin(self.windows.expire(turn)).await?;
         if let Some(pass) = pass.filter(|_| !(is_busy || is_behind || has_failed)) {
             let last_scan_ended = self.passes.lock().values().filter_map(|scan| scan.ended_millis).max();
@@ -221,7 +229,21 @@ impl Expirer {
             self.cache_pass(&bucket.name, held);
             return Ok(false);
         }
-        let mut pass = held.begins_at().map_or(held, |_| LifecyclePass::begin(bucket.id, &set.stamp, now));
+        let mut pass = held;
+        if let Some(due_millis) = pass.begins_at() {
+            let scan = DueScan { bucket: &bucket.name, due_millis, had_sources: pass.has_sources };
+            let Clearance { horizon_millis, has_sources } = self.clear(bucket, &scan, now);
+            let Some(horizon_millis) = horizon_millis else {
+                worker::postpone("until the site has the changes of the peers that can cancel an expiry");
+                if std::mem::replace(&mut pass.has_sources, has_sources) != has_sources {
+                    pass.save(&self.system).await?;
+                }
+                self.cache_pass(&bucket.name, pass);
+                return Ok(false);
+            };
+            pass = LifecyclePass { has_sources, ..LifecyclePass::begin(bucket.id, &set.stamp, horizon_millis) };
+        }
+
         let worked = self.continue_scan(bucket, &set, &mut pass, turn).await;
         let is_left = pass.ended_millis.is_none();
         pass.save(&self.system).await?;
@@ -229,11 +251,22 @@ impl Expirer {
         worked.map(|()| is_left)
     }
 
-    /// Whether the bucket's only rule is a history window that is not due. Such a bucket needs no read from the drives.
+    /// Decides whether a scan that is due may begin.
+    fn clear(&self, bucket: &Bucket, scan: &DueScan<'_>, now_millis: u64) -> Clearance {
+        if bucket.is_only_here {
+            return Clearance { horizon_millis: Some(now_millis), has_sources: false };
+        }
+        let has_verdict = self.freshness.update_freshness(None).freshness != Freshness::Unchecked;
+        self.lifecycles.waiting.clear(scan, has_verdict, now_millis)
+    }
+
+    /// Whether the bucket's only rule is a history window that is not due, or waits. Such a bucket needs no read from the drives.
     async fn has_only_idle_window(&self, bucket: &Bucket) -> Result<bool, Error> {
         let Some(window) = self.buckets.history_window(bucket).await? else { return Ok(false) };
         let now = self.sets.clock.now_millis();
-        let is_idle = |pass: &LifecyclePass| pass.rules_set == window.set_at && pass.begins_at() > Some(now);
+        let waits = |pass: &LifecyclePass| pass.has_sources && self.lifecycles.waiting.keep_waiting(&bucket.name);
+        let is_idle =
+            |pass: &LifecyclePass| pass.rules_set == window.set_at && (pass.begins_at() > Some(now) || waits(pass));
         Ok(self.buckets.is_unconfigured(bucket.id) && self.passes.lock().get(&bucket.name).is_some_and(is_idle))
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::ManualClock;
 use storage_core::lifecycle::Lifecycle;
+use storage_core::lifecycle::sources::{Receipt, Receipts};
 use storage_model::version::guard::GuardRefusal;
 use storage_model::version::{Hlc, Origin, Stamp, Tags};
 use storage_test_support::memory::MemoryDrive;
@@ -243,6 +244,38 @@ async fn a_newer_version_that_arrives_after_the_marker_is_read_again() {
     let read = ams.objects.reader.open("bucket", "logs/a", None).await.expect("the marker was not made for it");
     assert_eq!(read.version().id, newer.id);
     assert_eq!(ams.on_day(6).await.expired, 1, "now it is due itself");
+}
+
+#[tokio::test]
+async fn a_scan_waits_for_the_sources_of_its_bucket_even_after_a_restart_without_a_replicator() {
+    let (fra, mut ams) = (Dated::new("fra", Versioning::Enabled).await, Dated::new("ams", Versioning::Enabled).await);
+    let old = fra.put("logs/old").await;
+    fra.put("logs/old").await;
+    fra.send_all(&ams).await;
+    ams.set_rules(&format!("{LOGS}{EXPIRE}{PURGE}")).await;
+    let tell = |site: &Dated, receipt: Receipt| {
+        site.objects.lifecycles.take_receipts(&Receipts::from([("bucket".to_owned(), receipt)])).len()
+    };
+
+    for day in [4, 5, 60] {
+        tell(&ams, Receipt::Until(NOON));
+        ams.on_day(day).await;
+    }
+    ams.restart();
+    ams.on_day(61).await;
+    assert_eq!(ams.shown().await, named(&[("logs/old", false), ("logs/old", false)]));
+
+    assert_eq!(tell(&ams, Receipt::Until(NOON + 61 * DAY)), 1, "a second round follows");
+    ams.clock.set(NOON + 61 * DAY + 10_000);
+    assert_eq!(tell(&ams, Receipt::Until(NOON + 61 * DAY + 9_000)), 0);
+    ams.look().await;
+    assert!(ams.objects.reader.open("bucket", "logs/old", None).await.is_err());
+    assert!(ams.objects.reader.open("bucket", "logs/old", Some(old.id)).await.is_err());
+
+    // Once the peer is removed, nothing holds up the next scan.
+    assert_eq!(ams.on_day(70).await.begun_millis, NOON + 61 * DAY + 9_000);
+    assert_eq!(tell(&ams, Receipt::NoSources), 0);
+    assert_eq!(ams.on_day(70).await.purged, 1);
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use isthmus_report::capability::Capability;
 use storage_api::{PoolList, PoolRequest};
 use storage_core::feed::activity::Activity;
+use storage_core::lifecycle::sources::{Receipts, Waits};
 use storage_core::worker::WorkerStatus;
 use storage_model::version::{Hlc, Version, VersionId};
 use storage_object::audit::AuditEntry;
@@ -223,6 +224,10 @@ impl ObjectOperations for ExternalStore {
         &self,
         _request: recovery_window::Request,
     ) -> Result<Option<recovery_window::Response>, Error> {
+        Ok(None)
+    }
+
+    async fn lifecycle_sources(&self, _receipts: Receipts) -> Result<Option<Waits>, Error> {
         Ok(None)
     }
 

@@ -1,5 +1,6 @@
 //! A dry run of lifecycle rules, so that an operator can see what they would remove before applying them. It also
 //! reports the progress of the active rules.
+use super::sources::WaitingScans;
 use super::walk::{BucketRules, Place};
 use super::{LifecyclePass, SetRules};
 use crate::metadata::bucket::Buckets;
@@ -100,6 +101,7 @@ pub struct Lifecycles {
     pub(crate) tiers: Arc<Tiers>,
     pub(crate) packs: Arc<Packs>,
     pub(crate) operations: Arc<Operations>,
+    pub(crate) waiting: WaitingScans,
 }
 
 impl Lifecycles {

@@ -51,6 +51,9 @@ pub struct LifecyclePass {
     /// The number of removals that were postponed because too few drives answered, or one key had too many due
     /// versions.
     pub postponed: u64,
+    /// Whether other sites can change the bucket. Its scans then wait even while the replicator is down.
+    #[serde(skip)]
+    pub(super) has_sources: bool,
 }
 
 pub(super) fn is_zero(count: &u64) -> bool {
@@ -132,6 +135,7 @@ impl LifecyclePass {
         let mut held = self.clone();
         fields.extend(held.numbers().map(|(name, number)| (name.to_owned(), number.to_string())));
         fields.extend(self.ended_millis.map(|ended| (ENDED.to_owned(), ended.to_string())));
+        fields.extend(self.has_sources.then(|| (HAS_SOURCES.to_owned(), "true".to_owned())));
         if let Some(place) = &self.place {
             fields.insert(PREFIX.to_owned(), place.prefix.clone());
             fields.extend(place.after.clone().map(|after| (AFTER.to_owned(), after)));
@@ -151,6 +155,7 @@ impl LifecyclePass {
         }
         pass.rules_set = Hlc::from_bits(number(RULES_SET).unwrap_or(0));
         pass.ended_millis = number(ENDED);
+        pass.has_sources = fields.contains_key(HAS_SOURCES);
         let prefix = fields.get(PREFIX).cloned();
         pass.place = prefix.map(|prefix| Place { prefix, after: fields.get(AFTER).cloned() });
         let lacking =
@@ -194,6 +199,7 @@ const DOCUMENTS: &str = "lifecycle/";
 /// The names of the fields in a saved lifecycle scan.
 const RULES_SET: &str = "rules_set";
 const ENDED: &str = "ended_millis";
+const HAS_SOURCES: &str = "has_sources";
 const PREFIX: &str = "prefix";
 const AFTER: &str = "after";
 const LACKING: &str = "lacking:";

@@ -1,0 +1,224 @@
+//! Tells the store until when the site has the changes of each bucket whose lifecycle scan waits, and reports the peers that
+//! hold a scan up.
+//!
+//! A bucket's *sources* are the peers that may write to it and send it here, apart from those that a forced failover went without.
+use super::Receipts;
+use super::contact::{Answer, Heard};
+use super::table::{Cause, Table};
+use crate::state::grants::Grants;
+use isthmus_backend::Error;
+use isthmus_report::site_replication::MemberState;
+use isthmus_report::{Code, Condition};
+use isthmus_rule::PeerDoc;
+use isthmus_support::words::{shell_word, some_of};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::lifecycle::sources::{self, Receipt, Waits};
+use storage_core::worker::{self, Worker};
+use tokio::time::sleep;
+
+/// The pause between two requests. It grows with the number of scans that wait, because each request names them all.
+const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL_PER_SCAN: Duration = Duration::from_micros(300);
+const INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// How long a scan waits for a peer before that is reported: briefly if it is silent, and a whole day if it is only behind.
+const SILENT_GRACE_MILLIS: u64 = 15_000;
+const BEHIND_GRACE_MILLIS: u64 = 86_400_000;
+
+/// Releases the store's lifecycle scans.
+pub(crate) struct LifecycleSources {
+    received: Arc<Receipts>,
+    grants: Arc<Grants>,
+    conditions: Mutex<Vec<Condition>>,
+}
+
+/// A peer that has a grant for a bucket.
+struct Writer {
+    peer: String,
+    site: String,
+    /// Whether this site sends the bucket to the peer too.
+    is_two_way: bool,
+}
+
+/// The buckets whose scans one peer holds up.
+#[derive(Default)]
+struct Holdup {
+    buckets: Vec<String>,
+    is_silent: bool,
+    /// The peer's site ID, if it is in a failover group with one of the buckets.
+    member: Option<String>,
+}
+
+impl LifecycleSources {
+    pub fn new(received: Arc<Receipts>, grants: Arc<Grants>) -> Self {
+        LifecycleSources { received, grants, conditions: Mutex::default() }
+    }
+
+    /// Returns a condition for each peer that holds up a scan.
+    pub fn conditions(&self) -> Vec<Condition> {
+        self.conditions.lock().clone()
+    }
+
+    /// Runs until the future is dropped. `has_rules` says whether all rules and grants are known.
+    pub async fn run(&self, has_rules: impl Fn() -> bool) {
+        let store = &self.received.store;
+        if store.external().is_some() {
+            return;
+        }
+        let worker = Worker::start("lifecycle-sources");
+        let mut waits = Waits::new();
+        loop {
+            let pause = worker.pass(async {
+                let receipts = if has_rules() { self.receipts(&waits) } else { sources::Receipts::new() };
+                match store.lifecycle_sources(receipts).await {
+                    Ok(found) => waits = found.unwrap_or_default(),
+                    // The store is of an earlier release, whose scans do not wait.
+                    Err(error @ Error::Invalid(_)) => {
+                        worker::postpone(error);
+                        waits.clear();
+                        return INTERVAL_MAX;
+                    }
+                    Err(error) => {
+                        worker::fail("Cannot tell the store which lifecycle scans may begin; will retry.", error)
+                    }
+                }
+                INTERVAL_PER_SCAN.saturating_mul(waits.len() as u32).clamp(INTERVAL, INTERVAL_MAX)
+            });
+            sleep(pause.await).await;
+        }
+    }
+
+    /// Finds out what the site has received of the buckets that wait, and renews the conditions.
+    fn receipts(&self, waits: &Waits) -> sources::Receipts {
+        let sender = &self.received.sender;
+        let now = sender.status.clock.now_millis();
+        let mut receipts = sources::Receipts::new();
+        let mut holdups: BTreeMap<String, Holdup> = BTreeMap::new();
+        for (bucket, wait) in waits {
+            let mut lowest: Option<u64> = None;
+            for writer in self.writers(bucket) {
+                let heard = self.received.heard(&writer.site);
+                let Some(until) = self.received_until(&writer, &heard, bucket) else { continue };
+                lowest = Some(lowest.map_or(until, |lowest| lowest.min(until)));
+
+                let is_silent = matches!(heard.answer, Answer::Silent);
+                let grace_millis = if is_silent { SILENT_GRACE_MILLIS } else { BEHIND_GRACE_MILLIS };
+                let is_overdue = now.saturating_sub(wait.since_millis) >= grace_millis;
+                if until < wait.until_millis && is_overdue {
+                    let group = sender.refill.outages.find(bucket, |own| own.consent.peers.contains(&writer.site));
+                    let holdup = holdups.entry(writer.peer).or_default();
+                    holdup.buckets.push(bucket.clone());
+                    holdup.is_silent = is_silent;
+                    if group.is_some() {
+                        holdup.member = Some(writer.site);
+                    }
+                }
+            }
+            receipts.insert(bucket.clone(), lowest.map_or(Receipt::NoSources, Receipt::Until));
+        }
+        *self.conditions.lock() = holdups.iter().map(|(peer, holdup)| holdup.condition(peer)).collect();
+        receipts
+    }
+
+    fn writers(&self, bucket: &str) -> Vec<Writer> {
+        self.grants.read(&self.received.sender.status.rules, |set, index| {
+            let writer = |doc: &PeerDoc| {
+                let is_two_way = index.sends(set, bucket, &doc.name);
+                Writer { peer: doc.name.clone(), site: doc.site_id.clone(), is_two_way }
+            };
+            set.peers.values().filter(|doc| index.grant(doc, bucket).is_some()).map(writer).collect()
+        })
+    }
+
+    /// Returns until when this site has a peer's changes to a bucket and its rules, or `None` if the peer is no source.
+    fn received_until(&self, writer: &Writer, heard: &Heard, bucket: &str) -> Option<u64> {
+        let (sender, peer) = (&self.received.sender, writer.peer.as_str());
+        let is_lost = sender.refill.outages.find(bucket, |own| own.awaits(&writer.site)).is_some();
+        // A peer that merely does not support the request has no stall.
+        let never_reports = matches!(heard, Heard { answer: Answer::Silent, stall: None, .. });
+        if is_lost || never_reports {
+            return None;
+        }
+
+        let figure = self.received.figures.get(&writer.site);
+        let is_bound = sender.members.binding(peer, bucket).is_some_and(|binding| binding.receives);
+        let objects = objects_until(figure.as_ref().map(|it| &it.table), bucket, is_bound, writer.is_two_way)?;
+        if !sender.members.shares_expiry(peer, bucket) {
+            return Some(objects);
+        }
+
+        let compared_at = sender.members.with(peer, |_, known| {
+            // Idle members would take some seconds to compare their settings again.
+            if known.contact.state == MemberState::Ready {
+                known.exchanges.wake();
+            }
+            known.contact.compared_at
+        });
+        Some(objects.min(compared_at.flatten().unwrap_or(0)))
+    }
+}
+
+/// Returns until when this site has a peer's changes to the objects of a bucket, which is 0 if that is unknown. Returns `None`
+/// if the peer does not send the bucket. `table` is the peer's last report, and `is_bound` says whether site replication
+/// receives the bucket from it.
+fn objects_until(table: Option<&Table>, bucket: &str, is_bound: bool, is_two_way: bool) -> Option<u64> {
+    // A site that only receives may be unable to connect to its peer, and then never gets a report.
+    let Some(table) = table else { return is_two_way.then_some(0) };
+
+    // The bucket may have been shared after the report.
+    let Some(entry) = table.buckets.get(bucket) else { return if is_bound { table.listed_at } else { None } };
+
+    match entry.behind {
+        // The peer has another bucket of that name.
+        Some((_, Cause::Conflict)) => None,
+        // Even without a backlog, such a link may have changed rules to send.
+        Some((_, Cause::Disconnected)) => Some(0),
+        _ => Some(table.time_of(entry).unwrap_or(0)),
+    }
+}
+
+impl Holdup {
+    fn condition(&self, peer: &str) -> Condition {
+        let remove = format!("isthmus peer remove {}", shell_word(peer));
+        let remedy = match &self.member {
+            _ if !self.is_silent => format!("run isthmus status at {peer}"),
+            Some(site) => format!("if it is lost, run: isthmus failover force --lost {site}, or {remove}"),
+            None => format!("if it is lost, run: {remove}"),
+        };
+        let buckets = some_of(&self.buckets, ", ");
+        let message = format!("expiry waits for {peer}: its changes may cancel what is due in {buckets}; {remedy}");
+        Condition::new(&format!("Peer/{peer}"), Code::ExpiryWaits, message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::monitoring::received::table::Entry;
+
+    fn table(behind: Option<(Option<u64>, Cause)>) -> Table {
+        let buckets = [("logs".to_owned(), Entry { behind, ..Entry::default() })].into();
+        Table { usual: Some(30), listed_at: Some(20), has_all_buckets: false, buckets }
+    }
+
+    #[test]
+    fn a_bucket_has_the_time_of_its_oldest_change_that_may_be_missing() {
+        let until = |behind| objects_until(Some(&table(behind)), "logs", false, false);
+        assert_eq!(until(None), Some(30));
+        assert_eq!(until(Some((Some(10), Cause::Parked))), Some(10));
+        assert_eq!(until(Some((None, Cause::Pending))), Some(0));
+        assert_eq!(until(Some((Some(30), Cause::Disconnected))), Some(0));
+        assert_eq!(until(Some((None, Cause::Conflict))), None);
+    }
+
+    #[test]
+    fn a_grant_alone_makes_no_source() {
+        let (reported, sends_nothing) = (table(None), Table::default());
+        assert_eq!(objects_until(Some(&reported), "other", false, true), None, "an archive has a grant for a failback");
+        assert_eq!(objects_until(Some(&reported), "other", true, true), Some(20));
+        assert_eq!(objects_until(Some(&sends_nothing), "logs", true, true), None);
+        assert_eq!([false, true].map(|is_two_way| objects_until(None, "logs", true, is_two_way)), [None, Some(0)]);
+    }
+}
