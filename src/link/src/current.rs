@@ -176,8 +176,15 @@ pub enum Cause {
     WithheldPurge,
     /// The rule does not send delete markers.
     WithheldMarker,
-    /// The other site's own lifecycle rules have expired the object.
+    /// The other site's own lifecycle rules have expired the object. Between sites that share their rules, `expiry.rs`
+    /// replaces this with one of the following causes.
     Expired,
+    /// The site has yet to apply an expiry that stands.
+    Unexpired,
+    /// The site hides an object whose expiry was cancelled.
+    Cancelled,
+    /// The site's lifecycle rules have permanently deleted an object that is not due at the other site.
+    Purged,
 }
 
 /// A key under which clients read different things.
@@ -191,7 +198,7 @@ pub struct Mismatch {
     pub version: Order,
     /// The rule that sends the key to `side`.
     pub rule: Option<String>,
-    /// The marker that repairs [`Cause::Revived`].
+    /// The marker that the site needs or, for [`Cause::Cancelled`], must remove.
     pub hiding: Option<Hiding>,
 }
 

@@ -34,6 +34,11 @@ impl Hiding {
         Some(Hiding { at: birth.order.hlc.bits(), may_be_erased: base.hlc == birth.order.hlc, base })
     }
 
+    /// Returns the marker's date.
+    pub fn date(&self) -> Hlc {
+        Hlc::from_bits(self.at)
+    }
+
     /// Whether a lifecycle rule deleted the object, and not a client.
     pub fn is_expiry(&self) -> bool {
         self.at != self.base.hlc.bits()
@@ -42,7 +47,7 @@ impl Hiding {
     /// Whether another site may copy this marker. A client's delete always qualifies, and a lifecycle expiry only if it
     /// was due by `expiries_until`.
     pub fn is_shared(&self, expiries_until: Option<Hlc>) -> bool {
-        !self.is_expiry() || Some(Hlc::from_bits(self.at)) <= expiries_until
+        !self.is_expiry() || Some(self.date()) <= expiries_until
     }
 
     /// Whether the delete applies to this version. A lifecycle rule expires only what it has seen.
@@ -51,7 +56,7 @@ impl Hiding {
     }
 
     pub fn marker(&self, key: &str) -> Version {
-        Version::expiry_marker(key, &self.base, Hlc::from_bits(self.at))
+        Version::expiry_marker(key, &self.base, self.date())
     }
 }
 

@@ -23,6 +23,7 @@ mod action;
 pub mod current;
 mod event;
 mod existing;
+pub mod expiry;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixture;
 pub mod handover;

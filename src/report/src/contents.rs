@@ -141,6 +141,14 @@ impl<'a> Names<'a> {
         let [Place { site, .. }, Place { site: other, bucket, run }] = self.places(first.side);
         let (rule, restore) = (shell_word(first.rule.as_deref().unwrap_or_default()), self.fetch_command(first.side));
         let repair = format!("{run} rule verify {rule} --repair");
+        let resend = || {
+            if !may_name_key {
+                return format!("for the remedy, {run} rule verify {rule}");
+            }
+            let source = if first.side == Side::Here { self.peer_bucket } else { self.bucket };
+            let (path, id) = (shell_word(&format!("{source}/{}", first.key)), first.version.version_id);
+            format!("to send this one again, {run} object restore {path} --version-id {id}")
+        };
         let why = match first.cause {
             Cause::Pending => format!("{site} has not received a change from {other} yet; if that lasts, {repair}"),
             Cause::NotRelayed => {
@@ -153,15 +161,13 @@ impl<'a> Names<'a> {
             Cause::OneWay => {
                 format!("{other} has changes that no rule sends to {site}; to copy its objects, {restore}")
             }
-            Cause::ChangedAtDestination if may_name_key => {
-                let source = if first.side == Side::Here { self.peer_bucket } else { self.bucket };
-                let (path, id) = (shell_word(&format!("{source}/{}", first.key)), first.version.version_id);
-                format!("of a change at {site}; to send this one again, {run} object restore {path} --version-id {id}")
-            }
-            Cause::ChangedAtDestination => format!("of a change at {site}; for the remedy, {run} rule verify {rule}"),
+            Cause::ChangedAtDestination => format!("of a change at {site}; {}", resend()),
             Cause::WithheldPurge => format!("rule {rule} does not replicate permanent deletes from {other} to {site}"),
             Cause::WithheldMarker => format!("rule {rule} does not replicate delete markers from {other} to {site}"),
             Cause::Expired => format!("the lifecycle rules of {bucket} at {other} do not apply at {site}"),
+            Cause::Unexpired => format!("{site} has not applied an expiry that {other} has; {repair}"),
+            Cause::Cancelled => format!("{site} has applied an expiry that was cancelled at {other}; {repair}"),
+            Cause::Purged => format!("{site} has permanently expired what is not due at {other}; {}", resend()),
         };
         format!("{} because {why}", objects_differ_phrase(objects))
     }
@@ -173,6 +179,7 @@ fn outlook(mismatch: &Mismatch) -> Outlook {
         Cause::WithheldPurge | Cause::WithheldMarker | Cause::Expired => Outlook::Withheld,
         Cause::Lost | Cause::OneWay if mismatch.rule.is_none() => Outlook::Extra,
         Cause::Lost | Cause::OneWay | Cause::Revived | Cause::TooOld | Cause::ChangedAtDestination => Outlook::Lasting,
+        Cause::Unexpired | Cause::Cancelled | Cause::Purged => Outlook::Lasting,
     }
 }
 
@@ -193,9 +200,9 @@ impl Tally {
         }
     }
 
-    /// Counts the objects that the peer has lost, or that are served although they were deleted.
+    /// Counts the objects that the peer has lost or wrongly expired, or that it serves although they were deleted.
     pub fn faults(&self) -> u64 {
-        let faults = [(Side::There, Cause::Lost), (Side::There, Cause::Revived)];
+        let faults = [Cause::Lost, Cause::Revived, Cause::Cancelled, Cause::Purged].map(|cause| (Side::There, cause));
         faults.iter().filter_map(|fault| self.causes.get(fault)).map(|(_, objects)| objects).sum()
     }
 
@@ -221,7 +228,9 @@ impl Tally {
             let (kind, total) = match (outlook(first), first.side) {
                 (Outlook::Withheld, _) => (DifferenceKind::Withheld, None),
                 (Outlook::Pending, _) => (DifferenceKind::Pending, Some(&mut link.pending)),
-                _ if first.cause == Cause::Revived => (DifferenceKind::Mismatched, Some(&mut link.unlike)),
+                _ if matches!(first.cause, Cause::Revived | Cause::Unexpired) => {
+                    (DifferenceKind::Mismatched, Some(&mut link.unlike))
+                }
                 (_, Side::Here) => (DifferenceKind::MissingHere, Some(&mut link.missing_here)),
                 (_, Side::There) => (DifferenceKind::MissingAtPeer, Some(&mut link.missing_there)),
             };

@@ -16,6 +16,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use isthmus_backend::Applied;
 use isthmus_link::Filter;
 use isthmus_link::current::{ComparedPair, KeyState, Party};
+use isthmus_link::expiry::{Dispute, SharedExpiry};
 use isthmus_link::hiding::History;
 use isthmus_link::part::own_part;
 use isthmus_link::project::Projection;
@@ -126,13 +127,17 @@ impl Fetcher {
         let [here, there] = [&self.site.id, &peer.site_id].map(|id| Party { site: Origin::new(id), rules: Vec::new() });
         let filter = Filter { prefix: source.prefix.clone(), ..Filter::default() };
         let shares_expiry = self.site.members.shares_expiry(&source.peer, &source.bucket);
+        let is_sent =
+            self.site.grants.read(&self.site.rules, |set, index| index.sends(set, &source.bucket, &source.peer));
         Ok(Copies {
             store: self.site.comparer.store.clone(),
+            clock: self.site.comparer.clock.clone(),
             connection: self.site.connection(&source.peer)?,
             bucket: source.bucket.clone(),
             peer_bucket: source.peer_bucket.clone(),
             terms: ComparedPair { filter, yields_to: Vec::new(), here, there, expiries_until: None },
             shares_expiry,
+            is_sent,
             pauses_millis: PAUSES_MILLIS,
             names_keys: false,
         })
@@ -220,7 +225,7 @@ impl Fetch<'_> {
             let mut work = Vec::new();
             for (key, theirs) in listing.there.unwrap_or_default() {
                 let history = listing.here.remove(&key);
-                if self.takes_delete(&copies, &key, history.as_ref(), &theirs) {
+                if self.takes_delete(&copies, listing.expiry.as_ref(), &key, history.as_ref(), &theirs) {
                     work.push(self.apply_peer_delete(key, history.unwrap_or_default(), theirs).boxed());
                 }
             }
@@ -231,17 +236,28 @@ impl Fetch<'_> {
     }
 
     /// Whether the peer's delete of a key applies to this site too.
-    fn takes_delete(&self, copies: &Copies, key: &str, ours: Option<&History>, theirs: &KeyState) -> bool {
+    fn takes_delete(
+        &self,
+        copies: &Copies,
+        expiry: Option<&SharedExpiry>,
+        key: &str,
+        ours: Option<&History>,
+        theirs: &KeyState,
+    ) -> bool {
         let is_allowed = self.peer.inbound.iter().any(|grant| grant.deletes && key.starts_with(&grant.prefix));
         let is_sent = copies.terms.there.rules.iter().any(|rule| rule.sends_markers_of(key) && !rule.is_held);
         let is_wanted = is_sent || self.reach == Reach::All;
 
         // A site that has lost the key, or its recent past, would serve an expired object until its own next scan.
         let is_behind = ours.is_none() || self.fetcher.site.comparer.refill.open_loss().is_some();
-        let takes_any_expiry = copies.shares_expiry && is_behind;
+        let takes_any_expiry = (copies.shares_expiry || expiry.is_some()) && is_behind;
         let is_shared = theirs.hiding.as_ref().is_some_and(|hiding| hiding.is_shared(copies.terms.expiries_until));
+        let is_cancelled = expiry.zip(ours).is_some_and(|(expiry, history)| {
+            let (server, serving) = (&copies.terms.here.site, KeyState::of(history, None));
+            expiry.is_cancelled(&Dispute { key, history, server, serving: &serving, expired: theirs })
+        });
 
-        is_allowed && is_wanted && (takes_any_expiry || is_shared)
+        is_allowed && is_wanted && (takes_any_expiry || is_shared && !is_cancelled)
     }
 
     /// Applies a peer's delete to an object that is here, or that may still arrive.

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use futures::TryStreamExt;
 use isthmus_backend::{self as store, Store};
 use isthmus_link::current::{Cause, ComparedPair, Current, KeyState, Mismatch, Sending};
+use isthmus_link::expiry::SharedExpiry;
 use isthmus_link::hiding::History;
 use isthmus_link::reconcile::KeyRange;
 use isthmus_peer::channel::{self, CallError};
@@ -16,6 +17,7 @@ use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use storage_core::clock::Clock;
 use storage_model::version::{Order, Version};
 use storage_object::DocumentKind;
 
@@ -137,13 +139,16 @@ pub(crate) async fn answer(
 /// A local bucket and its copy at a peer.
 pub(crate) struct Copies {
     pub store: Arc<dyn Store>,
+    pub clock: Arc<dyn Clock>,
     pub connection: Arc<Connection>,
     pub bucket: String,
     pub peer_bucket: String,
     /// What is compared, and the rules of both sites. Each answer updates the peer's rules.
     pub terms: ComparedPair,
-    /// Whether the bucket has the same expiry rules at both sites.
+    /// Whether the bucket is known to have the same expiry rules at both sites.
     pub shares_expiry: bool,
+    /// Whether a rule of this site sends the bucket to the peer.
+    pub is_sent: bool,
     /// The pauses that give changes in flight time to arrive. The list is emptied after they did not help, so that a
     /// backlog delays only one page.
     pub pauses_millis: &'static [u64],
@@ -157,6 +162,8 @@ pub(crate) struct Listing {
     pub here: BTreeMap<String, History>,
     /// The state of each key at the peer, or `None` if the sites have the same current objects.
     pub there: Option<BTreeMap<String, KeyState>>,
+    /// The bucket's expiry rules, if a key may differ and both sites send the bucket.
+    pub expiry: Option<SharedExpiry>,
 }
 
 /// The result of comparing one page.
@@ -221,12 +228,28 @@ impl Copies {
         }
         here.retain(|key, _| answered.contains(key));
         self.terms.there.rules = answer.rules;
-        if self.shares_expiry && answer.keys.as_ref().is_some_and(|keys| !keys.is_empty()) {
-            let documents = self.store.bucket(&self.bucket).await?.documents;
-            self.terms.expiries_until =
-                documents.iter().find(|it| it.kind == DocumentKind::Lifecycle).map(|it| it.stamp.hlc);
+        let may_differ = answer.keys.as_ref().is_some_and(|keys| !keys.is_empty());
+        let expiry = if may_differ { self.read_expiry().await? } else { None };
+        Ok(Listing { upto: answered.upto, here, there: answer.keys, expiry })
+    }
+
+    /// Reads the bucket's expiry rules, unless only one of the sites sends it.
+    async fn read_expiry(&mut self) -> Result<Option<SharedExpiry>, Error> {
+        let is_two_way = self.is_sent && !self.terms.there.rules.is_empty();
+        if !self.shares_expiry && !is_two_way {
+            return Ok(None);
         }
-        Ok(Listing { upto: answered.upto, here, there: answer.keys })
+        let documents = self.store.bucket(&self.bucket).await?.documents;
+        let document = documents.iter().find(|it| it.kind == DocumentKind::Lifecycle);
+        if self.shares_expiry {
+            self.terms.expiries_until = document.map(|it| it.stamp.hlc);
+        }
+
+        // An external store applies rules that the replicator does not read.
+        if self.store.external().is_some() {
+            return Ok(None);
+        }
+        Ok(SharedExpiry::new(document, self.clock.now_millis()))
     }
 
     /// Returns each difference, with the current versions of both sites in ascending order.
@@ -235,10 +258,15 @@ impl Copies {
         let (no_history, no_state) = (History::default(), KeyState::default());
         let judge = |key: &String| {
             let theirs = there.get(key).unwrap_or(&no_state);
-            let ours = KeyState::of(listing.here.get(key).unwrap_or(&no_history), theirs.current.as_ref());
+            let history = listing.here.get(key).unwrap_or(&no_history);
+            let ours = KeyState::of(history, theirs.current.as_ref());
             let mut orders = [ours.order().cloned(), theirs.order().cloned()];
             orders.sort();
-            Some((self.terms.compare(key, &ours, theirs)?, orders))
+            let mut found = self.terms.compare(key, &ours, theirs)?;
+            if let Some(expiry) = &listing.expiry {
+                found = expiry.explain(&self.terms, history, [&ours, theirs], found);
+            }
+            Some((found, orders))
         };
         BTreeSet::from_iter(listing.here.keys().chain(there.keys())).into_iter().filter_map(judge).collect()
     }

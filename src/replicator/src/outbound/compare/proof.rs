@@ -277,7 +277,7 @@ impl Proof {
         }
 
         if pass.compares_current
-            && let Some(tally) = Box::pin(link.compare_current(range, &[])).await?
+            && let Some(tally) = Box::pin(link.compare_current_in_background(range)).await?
             && tally.repaired + tally.faults() > 0
         {
             let repaired = tally.repaired;

@@ -12,12 +12,33 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use isthmus_backend::Applied;
 use isthmus_link::Outcome;
 use isthmus_link::current::{Cause, ComparedPair, Mismatch, Party, Sending, Side};
+use isthmus_link::expiry;
+use isthmus_link::hiding::Hiding;
 use isthmus_link::reconcile::KeyRange;
 use isthmus_peer::channel::CallError;
 use isthmus_peer::client::Connection;
 use isthmus_report::contents::{Names, Tally};
 use isthmus_report::verification::note_unchecked;
 use std::sync::Arc;
+
+/// What has started a comparison.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trigger {
+    Operator,
+    /// Continuous verification, which does not wait for changes in flight.
+    Background,
+}
+
+/// Whether a difference is left to the sites' own lifecycle scans and comparisons, unless an operator asks.
+fn is_left_to_sites(mismatch: &Mismatch, shares_expiry: bool) -> bool {
+    match mismatch.cause {
+        // The site's scan may be about to run, or to learn that the expiry was cancelled.
+        Cause::Unexpired => true,
+        // A peer with other rules would add the marker again every night.
+        Cause::Cancelled => mismatch.side == Side::There && !shares_expiry,
+        _ => false,
+    }
+}
 
 /// The policy that finds the keys whose current object differs at an external S3 target.
 struct TargetObjects<'a> {
@@ -74,7 +95,9 @@ impl Comparison {
         Copies {
             shares_expiry: route
                 .is_some_and(|it| it.limits.clearance.as_ref().is_some_and(|it| it.shares_expiry(&self.bucket))),
+            is_sent: true,
             store: self.store.clone(),
+            clock: self.clock.clone(),
             connection,
             bucket,
             peer_bucket,
@@ -95,7 +118,7 @@ impl Comparison {
         let tally = match destination {
             _ if self.watch.importer.is_some() => return Ok(()),
             Some(FarEnd::S3(end)) => Some(self.compare_target(&end).await?),
-            _ => self.compare_current(KeyRange::default(), PAUSES_MILLIS).await?,
+            _ => self.compare_current(KeyRange::default(), Trigger::Operator).await?,
         };
         update(&mut |report| match &tally {
             Some(tally) => tally.add_to(report, self.names()),
@@ -115,12 +138,12 @@ impl Comparison {
         Ok(tally)
     }
 
-    /// Compares the current objects of a range. Returns `None` if the destination cannot do that.
-    pub(crate) async fn compare_current(
-        &self,
-        range: KeyRange,
-        pauses_millis: &'static [u64],
-    ) -> Result<Option<Tally>, Error> {
+    /// Compares the current objects of a range for continuous verification. Returns `None` if the destination cannot do that.
+    pub(crate) async fn compare_current_in_background(&self, range: KeyRange) -> Result<Option<Tally>, Error> {
+        self.compare_current(range, Trigger::Background).await
+    }
+
+    async fn compare_current(&self, range: KeyRange, trigger: Trigger) -> Result<Option<Tally>, Error> {
         let destination = self.watch.far_end.borrow().clone().ok_or(Error::PeerDown)?;
         let FarEnd::Site(connection) = destination else { return Ok(None) };
 
@@ -129,12 +152,17 @@ impl Comparison {
             Some(FarEnd::Site(connection)) => Some(connection),
             _ => Some(last),
         });
-        let policy = CurrentObjects { copies: Copies { pauses_millis, ..self.copies(connection) }, reconnect };
+        let mut copies = self.copies(connection);
+        if trigger == Trigger::Background {
+            copies.pauses_millis = &[];
+        }
+        let shares_expiry = copies.shares_expiry;
+        let policy = CurrentObjects { copies, reconnect };
         let mut pages = Walk::new(policy).within(range).paused_by(self.pause.clone()).pages();
 
         let mut tally = Tally::default();
         while let Some(page) = pages.next().await {
-            let Compared { connection, mismatches, .. } = match page {
+            let Compared { connection, mut mismatches, .. } = match page {
                 Ok(page) => page,
                 Err(current::Error::Peer(CallError::Unsupported)) => return Ok(None),
                 Err(current::Error::Peer(CallError::Refused(why))) => return Err(Error::Refused(why)),
@@ -142,6 +170,9 @@ impl Comparison {
                 Err(current::Error::PeerDown) => return Err(Error::PeerDown),
                 Err(current::Error::Store(error)) => return Err(error.into()),
             };
+            if trigger == Trigger::Background {
+                mismatches.retain(|it| !is_left_to_sites(it, shares_expiry));
+            }
             self.repair_or_count(&connection, mismatches, &mut tally).await;
         }
         Ok(Some(tally))
@@ -153,13 +184,30 @@ impl Comparison {
             async move { (self.repair && self.repair_current(connection, &it).await.is_some(), it) }.boxed()
         };
         let mut results = stream::iter(mismatches).map(repair).buffered(REPAIRS_AT_ONCE);
+        let mut has_removals = false;
         while let Some((is_repaired, mismatch)) = results.next().await {
             if is_repaired {
                 tally.repaired += 1;
+                has_removals |= mismatch.cause == Cause::Cancelled;
             } else {
                 tally.add(mismatch);
             }
         }
+        if has_removals {
+            self.wait_until_caught_up().await;
+        }
+    }
+
+    /// Removes the marker of a cancelled expiry. The removal is stored here, and the links carry it to every site that has the marker.
+    async fn take_back(&self, key: &str, side: Side, marker: &Hiding) -> Option<()> {
+        let scope = self.settings.scope();
+        let sends_removals = scope.delete_markers && scope.filter.tags.is_empty();
+        if side == Side::There && !sends_removals {
+            return None;
+        }
+        let removal = expiry::removal(key, marker, &self.settings.own_origin, self.clock.now_millis());
+        let applied = self.store.apply_version(&self.bucket, removal, None, None).await;
+        matches!(applied, Ok(Applied::Applied)).then_some(())
     }
 
     /// Tries to repair one key whose current object differs. Returns `None` if the difference remains, and the report
@@ -168,11 +216,14 @@ impl Comparison {
         let Mismatch { key, side, cause, version, hiding, .. } = mismatch;
         let route = self.watch.route.borrow().clone().filter(|route| !*route.is_held.borrow())?;
         let pushed = match (side, hiding) {
+            (_, Some(marker)) if *cause == Cause::Cancelled => return self.take_back(key, *side, marker).await,
             (Side::There, Some(hiding)) if self.is_published(None).await => {
                 route.hide(connection, &self.settings, key, hiding.clone(), Passage::BULK).await
             }
-            // Only the site's own history counts here. What a peer says must pass its grant.
-            (Side::Here, Some(hiding)) if route.history(key).await.ok()?.hiding().as_ref() == Some(hiding) => {
+            // Only the site's own rules and history count here. What a peer says must pass its grant.
+            (Side::Here, Some(hiding))
+                if *cause == Cause::Unexpired || route.history(key).await.ok()?.hiding().as_ref() == Some(hiding) =>
+            {
                 let applied = self.store.apply_version(&self.bucket, hiding.marker(key), None, None).await;
                 return matches!(applied, Ok(Applied::Applied | Applied::AlreadyPresent)).then_some(());
             }
