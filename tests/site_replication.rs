@@ -1,5 +1,6 @@
 //! Tests the replication of whole sites: membership, accounts, shared buckets and their settings.
 pub mod accounts;
+pub mod cancelled_expiry;
 pub mod consistency;
 pub mod duplicates;
 pub mod following;
