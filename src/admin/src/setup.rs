@@ -29,7 +29,6 @@ pub mod requests;
 mod resources;
 pub mod rules;
 pub mod site_replication;
-mod unprotected;
 pub mod users;
 
 use error::Error;

@@ -21,7 +21,7 @@ use isthmus_admin::setup::site_replication::SiteRequest;
 use isthmus_report::resources::RuleRequest;
 use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
 use isthmus_support::exit;
-use options::{NEEDS_BUCKET, SiteOptions, Window, ordering_value};
+use options::{SiteOptions, Window, ordering_value};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -110,7 +110,11 @@ impl Args {
             (peers.is_empty() && self.copy_settings.is_some(), "--copy-settings needs a peer"),
             (!self.options.all && self.options.excludes(), "--exclude needs --all instead of a bucket"),
             (self.stop && self.options.are_given(), "--stop takes only the names of peers"),
-            (self.options.all && self.options.need_bucket(), NEEDS_BUCKET),
+            (
+                is_one_bucket && self.options.recovery_window == Some(Window::None),
+                "a replicated bucket needs a recovery window: without one, a delete at one site would destroy the data at all of \
+                 them. Omit --recovery-window, or give a number of days",
+            ),
             (is_one_bucket && has_word, "set a bucket's window to none, auto or forever in a command without a peer"),
             (
                 is_one_bucket && !self.options.suit_one_bucket(),
@@ -121,16 +125,15 @@ impl Args {
                 "for a bucket, --dry-run takes one --to or --with, and no --ordering",
             ),
         ];
-        checks.into_iter().find_map(|(applies, why)| applies.then_some(why))
+        self.options.objection().or(checks.into_iter().find_map(|(applies, why)| applies.then_some(why)))
     }
 
     /// Adds the windows and the ordering to the command for a peer.
     fn with_window(&self, command: &str) -> String {
         let windows = [("history", self.history_days()), ("recovery", self.recovery_days())];
         let options = windows.into_iter().filter_map(|(kind, days)| Some(format!(" --{kind}-window {}d", days?)));
-        let implied = if self.recovery_days().is_some() { " --version-deletes" } else { "" };
         let ordering = self.options.ordering.iter().map(|ordering| format!(" --ordering {ordering}"));
-        command.replace(implied, "") + &String::from_iter(options.chain(ordering))
+        command.to_owned() + &String::from_iter(options.chain(ordering))
     }
 
     fn terms(&self, peer: &SitePeer) -> ReplicationTerms {
@@ -142,8 +145,8 @@ impl Args {
         ReplicationTerms {
             send: peer.direction != PeerDirection::Receive,
             receive: peer.direction != PeerDirection::Send,
-            version_deletes: self.options.version_deletes || self.recovery_days().is_some(),
             copy: copy.iter().copied().collect(),
+            ..ReplicationTerms::default()
         }
     }
 }
@@ -262,7 +265,6 @@ async fn set_up(args: &Args, peer: &SitePeer) -> Result<Replicated, socket::Erro
         // A process of an earlier version finds no `peer` and refuses, instead of sending the bucket.
         (if terms.send { "peer" } else { "from" }, peer.name.as_str()),
         ("both", flag(terms.send && terms.receive)),
-        ("version_deletes", flag(terms.version_deletes)),
         ("copy_settings", copied.as_str()),
     ];
     query.extend(days.as_deref().map(|days| ("history_days", days)));
@@ -289,7 +291,7 @@ fn further_notes(args: &Args, target: &SitePeer, done: &Replicated, reach: &Buck
         notes.push(format!("This site can undo overwrites and deletes for {days}d."));
         if !done.there.contains(&recovery_window_change(bucket)) {
             let command = format!("isthmus replicate {bucket} --recovery-window {days}d");
-            notes.push(format!("{peer} needs a window of its own. Unless it has one, run there: {command}"));
+            notes.push(format!("{peer} may keep another length. To give it the same, run there: {command}"));
         }
     }
     if args.options.ordering.is_some() && target.direction != PeerDirection::Send {
@@ -306,11 +308,6 @@ fn further_notes(args: &Args, target: &SitePeer, done: &Replicated, reach: &Buck
             notes.push(format!("Overwritten and deleted versions expire after {days}d here. Unless they do at {peer}, run there: {command}"));
         }
         None => {}
-    }
-    if let Some(lacks) = &reach.unprotected {
-        let command =
-            format!("isthmus replicate {bucket} --{} {peer} --recovery-window 30d", target.direction.preposition());
-        notes.push(target::addressed(&format!("WARNING  {lacks} To add one, run: {command}"), &args.request.socket));
     }
     notes
 }
@@ -342,11 +339,6 @@ async fn report(args: &Args, target: &SitePeer, done: &Replicated, reach: &Bucke
     if !args.no_wait {
         code = code.max(state.code(args.strict));
     }
-    // The advice must not shorten a window that the bucket has.
-    if let Some(days) = reach.recovery_days {
-        let advice = format!("add --recovery-window {days}d");
-        notes = notes.iter().map(|note| note.replace("add --recovery-window 30d", &advice)).collect();
-    }
     notes.extend(further_notes(args, target, done, reach));
     let word = state.word();
     if is_data {
@@ -372,8 +364,8 @@ async fn preview(args: &Args, peer: &SitePeer) -> Result<u8, socket::Error> {
         bucket: args.bucket().into(),
         peer: peer.name.clone(),
         both: peer.direction == PeerDirection::Both,
-        version_deletes: args.options.version_deletes,
         dry_run: true,
+        ..RuleRequest::default()
     };
     let mut notes = windows::check_recovery_window(args).await?;
     let days = args.recovery_days().map(|days| days.to_string());

@@ -80,8 +80,8 @@ pub(super) struct Settings {
     /// Choose whether delete markers are replicated.
     #[arg(long, value_enum, value_name = "STATE")]
     delete_markers: Option<Switch>,
-    /// Choose whether changes become visible at the peers in the order in which they were made.
-    #[arg(long, value_parser = ["commit-order", "none"])]
+    /// Give up commit order with `none`, so that a large object delays no other. With auto, the rule follows its site.
+    #[arg(long, value_parser = ["commit-order", "none", "auto"])]
     ordering: Option<String>,
     /// Choose whether the versions of all sites are sent, including those missed so far, or only this site's own. Alone, this
     /// also edits a rule that was written by hand.
@@ -141,7 +141,7 @@ async fn set(request: &RequestArgs, name: &str, settings: &Settings) -> Result<u
     let given = [("rpo", rpo), ("bandwidth_limit", bandwidth_limit), ("prefix", prefix), ("delete_markers", markers)];
     let mut query = vec![("name", name)];
     query.extend(given.into_iter().filter_map(|(setting, value)| Some((setting, value.as_deref()?))));
-    query.extend(ordering.as_deref().and_then(ordering_value).map(|value| ("ordering", value)));
+    query.extend(ordering.as_deref().map(|option| ("ordering", ordering_value(option).unwrap_or_default())));
     query.extend(forward.as_ref().map(|it| ("forward", if it == "all" { "All" } else { "Own" })));
     let place = replicate::change::change_rule(request, &query).await?;
     let code = output::done(request.output, &format!("rule {name} changed in {place}"));

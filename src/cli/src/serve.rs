@@ -77,7 +77,6 @@ async fn site(args: &site::Args) -> u8 {
         Ok(site) => site,
         Err(code) => return code,
     };
-    site.adopt_rules().await;
     let reserved = std::mem::take(&mut site.reserved);
     let listening = |addresses: &_| site.say_how_to_reach(addresses);
     if site.is_external() {

@@ -405,12 +405,6 @@ impl Bound {
         let owns_secrets = matches!(source, Source::Folder(_));
         let rotation = Arc::new(Rotation { local: local_site.clone(), owns_secrets, has_separate_store });
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(rotation.clone().run())));
-        if let Source::Kubernetes(watching) = &source {
-            let local_site = local_site.clone();
-            let names = watching.new_windows.subscribe();
-            let adopting = async move { local_site.site_replication().follow_new_windows(names).await };
-            tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(adopting)));
-        }
         if let Some(file) = settings.join_token_file.clone() {
             let local_site = local_site.clone();
             let joined = async move { local_site.joining().join_by_file(&file).await };

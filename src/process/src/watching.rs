@@ -38,7 +38,6 @@ const DUTIES_END_MAX: Duration = Duration::from_secs(5);
 pub struct Watching {
     pub cluster: Cluster,
     pub tell: watch::Sender<Resources>,
-    pub new_windows: site_file::NewWindows,
     lease: String,
     /// The kind of journal that this process uses.
     journal: &'static str,
@@ -66,11 +65,10 @@ impl Watching {
         let cluster = Cluster::connect(settings).await.map_err(|e| Configuration(e.into()))?;
         let rights = cluster::rights(&settings.lease);
         let site_text = settings.site_file.as_ref().and_then(|file| std::fs::read(file).ok());
-        let new_windows = site_file::NewWindows::default();
         let mut last_reason = String::new();
         loop {
             let checked = match (cluster.check(&rights).await, &settings.site_file) {
-                (Ok(()), Some(file)) => site_file::apply_noting(&cluster, file, &new_windows).await,
+                (Ok(()), Some(file)) => site_file::apply(&cluster, file).await,
                 (checked, _) => checked,
             };
             match checked {
@@ -90,7 +88,7 @@ impl Watching {
         let (tell_objects, objects) = watch::channel(None);
         let stop = CancellationToken::new();
         if let Some(file) = &settings.site_file {
-            let following = site_file::follow(cluster.clone(), file.clone(), site_text, new_windows.clone());
+            let following = site_file::follow(cluster.clone(), file.clone(), site_text);
             tokio::spawn(stop.clone().run_until_cancelled_owned(following));
         }
         let outputs = Outputs { objects: tell_objects, rules: tell.clone() };
@@ -101,17 +99,7 @@ impl Watching {
         let lease = settings.lease.clone();
         let leadership = watch::channel(Leadership::default()).0;
         let duties = TaskTracker::new();
-        Ok(Watching {
-            cluster,
-            tell,
-            new_windows,
-            lease,
-            journal,
-            leadership,
-            objects,
-            duties,
-            _stop: stop.drop_guard(),
-        })
+        Ok(Watching { cluster, tell, lease, journal, leadership, objects, duties, _stop: stop.drop_guard() })
     }
 
     /// Returns a watch channel with the current snapshot of the resources.

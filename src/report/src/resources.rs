@@ -68,7 +68,7 @@ pub struct RuleRequest {
     /// Whether the bucket is replicated in both directions.
     #[serde(default)]
     pub both: bool,
-    /// Whether permanent deletes of versions are replicated, including earlier ones.
+    /// No effect: permanent deletes always replicate.
     #[serde(default)]
     pub version_deletes: bool,
     /// Whether only the YAML is returned, and nothing is changed at either site.

@@ -126,7 +126,7 @@ impl SiteGroup {
     /// Returns a field that a site on an external store must not set, and the message that says so.
     pub fn needs_bundled_store(&self) -> Option<(&'static str, String)> {
         let fields = [
-            (self.spec.recovery_window.is_some(), "recoveryWindow", "set it at a peer, and --version-deletes here"),
+            (self.spec.recovery_window.is_some(), "recoveryWindow", "set it at a peer"),
             (self.spec.overrides.is_some(), "overrides", "set a bucket's windows at a peer"),
             (self.spec.history_window.is_some(), "historyWindow", "set a lifecycle rule instead"),
             (is_on(&self.spec.accounts), "accounts", "manage users with the store's own tools"),
@@ -200,21 +200,15 @@ impl SiteGroup {
         for (kind, window) in [("history", &spec.history_window), ("recovery", &spec.recovery_window)] {
             options.extend(window.iter().filter(|_| is_both && is_new).map(|window| format!("{kind}-window {window}")));
         }
-        // An external store has no window, so only the peer's can make its permanent deletes recoverable.
-        let sends_deletes = self.rule.replicate.version_deletes;
-        let needs_window = is_external && sends_deletes && is_both && is_new;
-        if needs_window {
-            options.push("recovery-window 30d".into());
-        }
         if let Some(ordering) = spec.template.ordering.as_ref().filter(|_| direction != PeerDirection::Send) {
-            options.push(format!("ordering {}", if *ordering == Ordering::None { "none" } else { "commit-order" }));
+            options
+                .push(format!("ordering {}", if *ordering == Ordering::CommitOrder { "commit-order" } else { "none" }));
         }
         let switches = [
             ("settings", is_on(&spec.settings), is_both),
             // The peer must keep sharing accounts with its other peers.
             ("accounts", if is_external { is_both } else { is_on(&spec.accounts) }, is_both),
             ("introductions", is_both && is_on(&spec.introductions), is_both),
-            ("version-deletes", sends_deletes && !needs_window, false),
             ("read-from-peers", is_both && is_new && self.rule.read_from_peers, false),
         ];
         let changed = switches.into_iter().filter(|(_, is_on, default)| is_on != default);

@@ -123,7 +123,7 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
             if query.get("recovery_days").is_some() && !rule.dry_run {
                 intent.actions = ADMIN.to_vec();
             }
-            let options = [("both", rule.both), ("version_deletes", rule.version_deletes), ("dry_run", rule.dry_run)];
+            let options = [("both", rule.both), ("dry_run", rule.dry_run)];
             let options = options.into_iter().filter_map(|(name, is_set)| is_set.then_some((name, "true")));
             intent.target = encode([("bucket", &*rule.bucket), ("peer", &*rule.peer)].into_iter().chain(options));
             unchanged

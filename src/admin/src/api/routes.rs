@@ -386,9 +386,12 @@ fn setup() -> Vec<Route> {
             .optional::<String>("peer", "The peer to send to.")
             .optional::<String>("from", "The peer to receive from, instead of `peer`.")
             .optional::<bool>("both", "Replicate in both directions.")
-            .optional::<bool>("version_deletes", "Replicate permanent deletes.")
+            .optional::<bool>("version_deletes", "No effect: permanent deletes always replicate.")
             .optional::<u32>("history_days", "Expire noncurrent versions here, and in a bucket that the peer creates.")
-            .optional::<u32>("recovery_days", "Set a recovery window here, and for a bucket that the peer creates.")
+            .optional::<u32>(
+                "recovery_days",
+                "The length of the recovery window here, and in a bucket that the peer creates.",
+            )
             .optional::<String>("copy_settings", "Any of policy, lifecycle, cors and tags, separated by commas."),
         Route::new(api::FINISH_REPLICATION_SETUP, "FinishReplicationSetup", CONFIGURE)
             .about("Relay a bucket between the peers that need it, and report on that and on its history.")
@@ -401,7 +404,10 @@ fn setup() -> Vec<Route> {
             .optional::<String>("peers", "Only with these peers, separated by commas."),
         Route::new(api::CREATE_RULE, "CreateRule", CONFIGURE)
             .about("Create a rule, or only return its YAML. To create one with recovery_days, it needs admin:*.")
-            .optional::<u32>("recovery_days", "Set a recovery window here, and for a bucket that the peer creates.")
+            .optional::<u32>(
+                "recovery_days",
+                "The length of the recovery window here, and in a bucket that the peer creates.",
+            )
             .body::<RuleRequest>(Handler::CreateRule),
         Route::new(api::DELETE_RULE, "DeleteRule", CONFIGURE)
             .about("Remove a rule that isthmus wrote.")
@@ -412,7 +418,7 @@ fn setup() -> Vec<Route> {
             .optional::<String>("rpo", "The recovery point objective, such as 5m.")
             .optional::<String>("bandwidth_limit", "The most bytes per second, such as 10Mi.")
             .optional::<String>("prefix", "Replicate only the keys with this prefix.")
-            .optional::<String>("ordering", "CommitOrder or None.")
+            .optional::<String>("ordering", "CommitOrder, or None to give up the order.")
             .optional::<String>("forward", "All or Own.")
             .optional::<bool>("delete_markers", "Replicate delete markers."),
         Route::new(api::CHANGE_PEER, "ChangePeer", CONFIGURE)

@@ -32,6 +32,7 @@ pub struct Writable {
     pub bucket: String,
     pub prefix: String,
     pub deletes: bool,
+    /// The same as `deletes`, which includes permanent ones.
     pub version_deletes: bool,
     /// Whether the peer may set the bucket's lifecycle, tags and CORS.
     pub documents: bool,
@@ -105,6 +106,6 @@ pub(super) fn with_members(snapshot: &Resources, site: &str, consents: &[Consent
 }
 
 fn writable(grant: &Grant) -> Writable {
-    let Grant { bucket, prefix, deletes, version_deletes, documents, .. } = grant.clone();
-    Writable { bucket, prefix, deletes, version_deletes, documents }
+    let Grant { bucket, prefix, deletes, documents, .. } = grant.clone();
+    Writable { bucket, prefix, deletes, version_deletes: deletes, documents }
 }

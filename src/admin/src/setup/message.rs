@@ -51,7 +51,12 @@ pub enum Question {
     /// A peer asks this site to replicate the bucket to it, and has already granted this site write access.
     SendBack { bucket: String, proposal: Proposal },
     /// A peer asks for the state of a bucket's replication at this site.
-    Describe { bucket: String },
+    Describe {
+        bucket: String,
+        /// False only from a site on 0.4.0, which compares `version_deletes` in the answer with that of its own grant.
+        #[serde(default)]
+        ignores_version_deletes: bool,
+    },
     /// A peer asks whether its `terms` would change a resource here that Git, Helm or another manager owns.
     Manager { bucket: String, terms: ReplicationTerms },
     /// A peer wants to know which of its users, groups, policies and keys differ here.

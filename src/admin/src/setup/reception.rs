@@ -1,12 +1,12 @@
 //! Decodes the requests of other sites, and passes each to its handler.
 use super::failover::{batch, endpoint};
 use super::message::{Answer, Question};
-use super::replication::{ordering, relay};
+use super::replication::relay;
 use super::users::{self, leak};
 use super::{Error, LocalSite, audit, key_rotation, unknown_request};
 use async_trait::async_trait;
 use isthmus_peer::visit::{Reception, Visitor};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::from_slice;
 
 /// A request from another site.
@@ -16,9 +16,15 @@ enum Request {
     Relay(relay::Offer),
     Endpoint(endpoint::Request),
     NewCa(key_rotation::Announcement),
-    Ordering,
+    Batches(BatchesQuestion),
     LeakedKey(leak::Request),
     Question(Question),
+}
+
+/// Asks whether this site can publish changes in batches. A site on 0.4.0 orders a new rule only if it can.
+#[derive(Deserialize)]
+struct BatchesQuestion {
+    publishes_batches: bool,
 }
 
 impl Request {
@@ -31,7 +37,7 @@ impl Request {
             .or_else(|_| from_slice(bytes).map(Request::Relay))
             .or_else(|_| from_slice(bytes).map(Request::Endpoint))
             .or_else(|_| from_slice(bytes).map(Request::NewCa))
-            .or_else(|_| from_slice::<ordering::Request>(bytes).map(|_| Request::Ordering))
+            .or_else(|_| from_slice(bytes).map(Request::Batches))
             .or_else(|_| from_slice(bytes).map(Request::LeakedKey))
             .or_else(|_| from_slice(bytes).map(Request::Question))
     }
@@ -77,7 +83,9 @@ impl PeerRequests<'_> {
             (Ok(Request::NewCa(it)), Some(peer)) => {
                 self.local.peer_cas().answer_announcement(peer, &it).await.map(encode)
             }
-            (Ok(Request::Ordering), Some(_)) => Ok(encode(self.local.store.external().is_none())),
+            (Ok(Request::Batches(it)), Some(_)) => {
+                Ok(encode(it.publishes_batches && self.local.store.external().is_none()))
+            }
             (Ok(Request::LeakedKey(it)), Some(peer)) => {
                 self.local.users().answer_about_key(peer, it.leaked_access_key).await.map(encode)
             }
@@ -100,7 +108,9 @@ impl PeerRequests<'_> {
             (Question::SendBack { bucket, proposal }, Some(peer)) => {
                 self.local.replication().send_back(&peer.peer, &bucket, proposal).await
             }
-            (Question::Describe { bucket }, Some(peer)) => self.local.replication().describe(&peer.peer, &bucket).await,
+            (Question::Describe { bucket, ignores_version_deletes }, Some(peer)) => {
+                self.local.replication().describe(&peer.peer, &bucket, ignores_version_deletes).await
+            }
             (Question::Compare { salt, fingerprints }, Some(peer)) => {
                 self.local.readiness_check().compare(&peer.peer, &salt, &fingerprints).await
             }

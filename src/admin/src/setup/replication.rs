@@ -8,7 +8,6 @@ pub(super) mod decide;
 pub mod finish;
 pub(super) mod half;
 mod offer;
-pub(super) mod ordering;
 pub(super) mod relay;
 pub(super) mod replicate;
 pub mod side;

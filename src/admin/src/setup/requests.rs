@@ -119,7 +119,6 @@ struct JoiningQuery {
     both: bool,
     /// The peer of `replicate --from`.
     from: Option<String>,
-    version_deletes: bool,
     /// Names of settings, separated by commas.
     copy_settings: String,
     history_days: Option<NonZeroU32>,
@@ -151,15 +150,7 @@ pub fn routes(local: Arc<LocalSite>) -> Router {
             answer(site.replication().finish_bucket(&query.bucket).await)
         })
         .serve(setup::SET_UP_SITE_REPLICATION, async |site: Site, request: Json<SiteRequest>| {
-            let request = site.site_replication().with_invited_window(request.0);
-            // A dry run for a site that has yet to join only checks the options.
-            let is_check = request.dry_run && request.on_join;
-            let mut bucket_notes =
-                if is_check { Vec::new() } else { site.site_replication().bucket_notes(&request).await };
-            answer(site.site_replication().replicate_site(&request).await.map(|mut outcome| {
-                bucket_notes.append(&mut outcome.bucket_notes);
-                SiteOutcome { bucket_notes, ..outcome }
-            }))
+            answer(replicate_site(&site, request.0).await)
         })
         .serve(setup::GET_REPLICATION_SETUP, async |site: Site, query: Params| {
             answer(site.replication().read_back(&query.bucket, &query.peer).await)
@@ -213,10 +204,22 @@ async fn replicate(State(local): Site, Query(query): Params) -> Response {
     };
     let send = query.from.is_none();
     let receive = query.both || query.from.is_some();
-    let terms = ReplicationTerms { send, receive, version_deletes: query.version_deletes, copy };
+    let terms = ReplicationTerms { send, receive, copy, ..ReplicationTerms::default() };
     let peer = query.from.unwrap_or(query.peer);
     let [history, recovery] = [query.history_days, query.recovery_days].map(|days| days.map(NonZeroU32::get));
     answer(local.replication().replicate(&query.bucket, &peer, &terms, history, recovery).await)
+}
+
+async fn replicate_site(local: &LocalSite, request: SiteRequest) -> Result<SiteOutcome, Error> {
+    let service = local.site_replication();
+    let request = service.with_invited_window(service.resolve_no_window(request).await?);
+
+    // A dry run for a site that has yet to join only checks the options.
+    let is_check = request.dry_run && request.on_join;
+    let mut bucket_notes = if is_check { Vec::new() } else { service.bucket_notes(&request).await };
+    let mut outcome = service.replicate_site(&request).await?;
+    bucket_notes.append(&mut outcome.bucket_notes);
+    Ok(SiteOutcome { bucket_notes, ..outcome })
 }
 
 async fn stop_site(State(introductions): State<Arc<Introductions>>, Query(query): Params) -> Response {

@@ -49,15 +49,14 @@ impl RuleEditor<'_> {
     ) -> Result<RuleOutcome, Error> {
         let mut outcome = Box::pin(self.set_up_rule(request, recovery_days)).await?;
         if let Some((command, days)) = outcome.run_at_peer.as_mut().zip(recovery_days) {
-            *command = command.replace("--version-deletes", &format!("--recovery-window {days}d"));
+            *command += &format!(" --recovery-window {days}d");
         }
         Ok(outcome)
     }
 
     async fn set_up_rule(self, request: &RuleRequest, recovery_days: Option<u32>) -> Result<RuleOutcome, Error> {
-        let RuleRequest { bucket, peer, both, version_deletes, dry_run } = request.clone();
-        let version_deletes = version_deletes || recovery_days.is_some();
-        let terms = ReplicationTerms { send: true, receive: both, version_deletes, ..ReplicationTerms::default() };
+        let RuleRequest { bucket, peer, both, dry_run, .. } = request.clone();
+        let terms = ReplicationTerms { send: true, receive: both, ..ReplicationTerms::default() };
         let half = self.local.replication().half(&peer, &bucket)?;
         half.check_active()?;
         half.check_not_reserved().await?;
@@ -71,14 +70,10 @@ impl RuleEditor<'_> {
                 "the existing resources replicate only a part of bucket {bucket}: {limits}; edit them to replicate all of it"
             )));
         }
-        let has_window =
-            recovery_days.or(self.local.site_replication().windows().recovery_days(&bucket, None)).is_some();
-        let rule = state.here.rules.first().map_or("", |rule| &rule.name);
-        let is_ordered = command.half.wants_order(rule, has_window).await;
-        let mut planned = plan(&command.half, &state.here, &terms, is_ordered).await?;
+        let mut planned = plan(&command.half, &state.here, &terms).await?;
         if recovery_days.is_some() {
             let window = SiteRequest::for_window(Some(bucket.clone()), recovery_days);
-            let window = SiteRequest { dry_run: true, leaves_rules: true, ..window };
+            let window = SiteRequest { dry_run: true, ..window };
             for resource in self.local.site_replication().replicate_site(&window).await?.resources {
                 planned.yaml += &format!("---\n{}", resource.yaml);
             }
@@ -102,7 +97,7 @@ impl RuleEditor<'_> {
         if dry_run {
             return Ok(planned);
         }
-        // The window comes before the consent, with which the peer can begin to send permanent deletes.
+        // The window comes before the consent, with which the peer can begin to send deletes.
         if let Some(days) = recovery_days {
             self.local.replication().set_recovery_window(&bucket, days, false).await?;
         }
@@ -130,7 +125,7 @@ impl RuleEditor<'_> {
         let half = self.local.replication().half(peer, bucket)?;
         let here = half.read().await?;
         let may_change = half.peer.offers || here.consent.is_some();
-        let managed_by = if may_change { plan(&half, &here, &terms.mirrored(), false).await?.managed_by } else { None };
+        let managed_by = if may_change { plan(&half, &here, &terms.mirrored()).await?.managed_by } else { None };
         Ok(Answer::Manager { managed_by, known_as: peer.into() })
     }
 
@@ -205,8 +200,7 @@ pub(super) async fn manager_at_peer(
 }
 
 /// Returns the YAML of this site's resources as `terms` needs them, and the first manager among those that must change.
-/// `is_ordered` says that a rule gets commit order if it is new, or gets permanent deletes.
-async fn plan(half: &Half<'_>, here: &Side, terms: &ReplicationTerms, is_ordered: bool) -> Result<RuleOutcome, Error> {
+async fn plan(half: &Half<'_>, here: &Side, terms: &ReplicationTerms) -> Result<RuleOutcome, Error> {
     let inventory = half.local.rule_editor().inventory().await?;
     let find = |kind: &str, name: &str| {
         inventory.find(kind, name).filter(|resource| resource.fits_schema()).cloned().ok_or_else(|| {
@@ -218,7 +212,7 @@ async fn plan(half: &Half<'_>, here: &Side, terms: &ReplicationTerms, is_ordered
     let mut managed_by = None;
     if terms.send && here.rules.is_empty() {
         let (name, _) = half.local.documents.put_rule(&wanted, Mode::DryRun).await.map_err(Error::Resources)?;
-        documents.push(wanted.manifest(&name) + if is_ordered { "  ordering: CommitOrder\n" } else { "" });
+        documents.push(wanted.manifest(&name));
         managed_by.clone_from(&inventory.managed_by);
     }
     for state in &here.rules {
@@ -229,20 +223,13 @@ async fn plan(half: &Half<'_>, here: &Side, terms: &ReplicationTerms, is_ordered
             rule.spec["mode"] = "ActiveActive".into();
             managed_by = managed_by.or(rule.managed_by.take());
         }
-        if change.version_deletes != state.version_deletes {
-            rule.spec["replicate"]["versionDeletes"] = "Enabled".into();
-            if is_ordered {
-                rule.spec["ordering"] = "CommitOrder".into();
-            }
-            managed_by = managed_by.or(rule.managed_by.take());
-        }
         documents.push(rule.yaml());
     }
     if needs_grant(here, terms) {
         half.check_new_grant()?;
         let mut peer = find("Peer", &half.peer.name)?;
         let mut inbound = peer.spec["replicator"]["inbound"].as_array().cloned().unwrap_or_default();
-        add_grant(&mut inbound, half.bucket, terms.version_deletes);
+        add_grant(&mut inbound, half.bucket);
         peer.spec["replicator"]["inbound"] = inbound.into();
         documents.push(peer.yaml());
         managed_by = managed_by.or(peer.managed_by);

@@ -1,22 +1,18 @@
 //! Runs `isthmus replicate --all`: adds peers to the site's SiteReplication resources, and removes them.
 //!
-//! `edit` and `exclusion` compute the new specs, `effects` says what they change in each bucket, and `adoption` lets earlier
-//! rules use their windows. `introductions` connects the members with
-//! each other, `removals` spreads the removal of a member, and `detours` finds relays around a link. A resource that Git or
+//! `edit` and `exclusion` compute the new specs, and `effects` says what they change in each bucket. `introductions` connects
+//! the members with each other, `removals` spreads the removal of a member, and `detours` finds relays around a link. A resource that Git or
 //! another tool manages is never changed. The replicator does the replication, and reports whether it works.
-mod adoption;
 mod detours;
 mod edit;
 mod effects;
 mod exclusion;
 mod introductions;
 mod ledger;
-mod new_windows;
 mod removals;
 mod roster;
 pub mod window;
 
-pub use adoption::Adoption;
 pub use detours::Detour;
 pub use effects::WindowNote;
 pub use introductions::Introductions;
@@ -45,7 +41,7 @@ const KIND: &str = Kind::SiteReplication.word();
 #[serde(default)]
 pub struct SiteRequest {
     /// Without peers, `spec` may have only `recoveryWindow` and `template.ordering`, which then apply to the whole site or to `bucket`.
-    /// A bucket's `recoveryWindow` may be `none`, and it may have a `historyWindow`, which may be `forever`.
+    /// `recoveryWindow` may be `none` only for what is not replicated. A bucket may have a `historyWindow`, which may be `forever`.
     /// Alternatively, `spec` may have only `buckets.exclude`, which is added for all peers. An empty entry clears the earlier ones.
     pub peers: Vec<SitePeer>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,9 +60,6 @@ pub struct SiteRequest {
     /// Whether a longer window of the site wins over the one for `bucket`, because no administrator here has asked for it.
     #[serde(skip)]
     pub is_minimum: bool,
-    /// Whether the caller itself lets the earlier rules use the window.
-    #[serde(skip)]
-    pub leaves_rules: bool,
 }
 
 impl SiteRequest {
@@ -88,7 +81,7 @@ pub struct SiteOutcome {
     /// What the windows change in each bucket.
     #[serde(default)]
     pub bucket_notes: Vec<WindowNote>,
-    /// Which earlier rules and grants use the recovery window, and which do not.
+    /// The written rules that still replicate the excluded buckets.
     #[serde(default)]
     pub rule_notes: Vec<WindowNote>,
     /// The days of the recovery window that the buckets of the first resource have.
@@ -204,29 +197,33 @@ impl SiteReplication<'_> {
         Ok(groups)
     }
 
-    /// Plans how the earlier rules and grants of the buckets that `selects` accepts use these windows.
-    pub(super) async fn plan_adoption(
-        self,
-        windows: &Windows,
-        selects: &(dyn Fn(&str) -> bool + Sync),
-    ) -> Result<Adoption, Error> {
-        let has_window = |bucket: &str| selects(bucket) && windows.recovery_days(bucket, None).is_some();
-        Adoption::read(&*self.local.documents, &self.local.site, &has_window).await.map_err(Error::resources)
-    }
+    /// Refuses the recovery window `none` for what is replicated. For a site that replicates nothing, it removes the window.
+    pub(super) async fn resolve_no_window(self, mut request: SiteRequest) -> Result<SiteRequest, Error> {
+        const REASON: &str = "without a recovery window, a delete at one site would destroy the data at all of them";
+        let asks_for_none = request.spec.get(window::FIELD).is_some_and(|it| it == window::NONE);
+        if !asks_for_none {
+            return Ok(request);
+        }
+        let flows = recovery_window::flows(&self.local.rules.borrow(), &self.local.site).unwrap_or_default();
+        let members = self.group_members();
 
-    /// Changes the earlier rules and grants, and waits until that is active. The caller holds `turn`.
-    pub(super) async fn adopt(self, adoption: &Adoption) -> Result<Vec<String>, Error> {
-        let files = adoption.write(&*self.local.documents).await.map_err(Error::resources)?;
-        self.local
-            .wait_until_active(|now| {
-                let follows = |rule: &String| now.declared_rule(rule).is_some_and(|it| it.recovery_window.is_some());
-                let is_widened = |(peer, bucket): &(String, String)| {
-                    now.peers.get(peer).is_none_or(|peer| peer.grant(bucket).is_some_and(|it| it.version_deletes))
-                };
-                adoption.rules.iter().all(follows) && adoption.grants.iter().all(is_widened)
-            })
-            .await?;
-        Ok(files)
+        if let Some(bucket) = &request.bucket {
+            let is_versioned = self.local.settings(bucket).await?.is_some_and(|it| it.versioned);
+            let has_rule_or_grant = flows.default_days(bucket, is_versioned, &[]).is_some();
+            if has_rule_or_grant || members.iter().any(|member| member.buckets.contains(bucket)) {
+                return Err(Error::Conflict(format!(
+                    "bucket {bucket} is replicated, and {REASON}. To keep less, run: isthmus replicate {bucket} \
+                     --recovery-window 1d"
+                )));
+            }
+        } else if request.peers.is_empty() && members.is_empty() && flows.is_empty() {
+            request.spec.insert(window::FIELD.into(), Json::Null);
+        } else {
+            return Err(Error::Conflict(format!(
+                "this site replicates buckets, and {REASON}. To return to the default length, use --recovery-window auto"
+            )));
+        }
+        Ok(request)
     }
 
     /// Gives the buckets of rules that are about to be removed resources with the rules' windows, because no peer may end a
@@ -257,7 +254,7 @@ impl SiteReplication<'_> {
         let history_rule = window::history_rule(request)?;
         if request.bucket.is_some() && request.spec.contains_key("template") {
             let rules = self.local.documents.resources_of(RULE).await.map_err(Error::resources)?;
-            window::check_rules(request, &self.local.rules.borrow(), &rules)?;
+            window::check_rules(request, &rules)?;
         }
         let _turn = self.local.turn.lock().await;
         let mut site_ids = Vec::new();
@@ -314,13 +311,6 @@ impl SiteReplication<'_> {
             }
         }
 
-        let sets_window = request.spec.get(window::FIELD).is_some_and(Json::is_string);
-        let adoption = if sets_window && !request.leaves_rules {
-            self.plan_adoption(&windows, &selects).await?
-        } else {
-            Adoption::default()
-        };
-        outcome.rule_notes.clone_from(&adoption.notes);
         if let Some(patterns) = exclusion::patterns(request) {
             outcome.rule_notes.extend(effects::remaining_rules(
                 &self.local.rules.borrow(),
@@ -349,12 +339,11 @@ impl SiteReplication<'_> {
                     },
                 );
             }
-            if !request.dry_run {
-                outcome.files.extend(self.adopt(&adoption).await?);
-                // A bucket that is to keep its versions must do so before it loses its own lifecycle rule.
-                if let Some((bucket, days)) = request.bucket.as_ref().zip(history_rule) {
-                    outcome.files.push(self.local.replication().set_history(bucket, days).await?);
-                }
+            // A bucket that is to keep its versions must do so before it loses its own lifecycle rule.
+            if !request.dry_run
+                && let Some((bucket, days)) = request.bucket.as_ref().zip(history_rule)
+            {
+                outcome.files.push(self.local.replication().set_history(bucket, days).await?);
             }
         } else if !request.dry_run {
             self.local.joining().replicate_on_join(&site_ids[0], SiteRequest { on_join: false, ..request.clone() })?;

@@ -259,19 +259,15 @@ fn write_site(root: &Path, name: &str, ports: &[u16], i: usize, secret: &str) ->
         destinations += &format!("    - {{peer: {peer}}}\n");
     }
     let rule = format!(
-        "apiVersion: replication.isthmus.dev/v1alpha1\nkind: ReplicationRule\nmetadata: {{name: {BUCKET}}}\nspec:\n  siteRef: {{name: {name}}}\n  bucket: {BUCKET}\n  mode: ActiveActive\n  destinations:\n{destinations}  replicate: {{versionDeletes: Enabled}}\n  recoveryPointObjective: 15m\n"
+        "apiVersion: replication.isthmus.dev/v1alpha1\nkind: ReplicationRule\nmetadata: {{name: {BUCKET}}}\nspec:\n  siteRef: {{name: {name}}}\n  bucket: {BUCKET}\n  mode: ActiveActive\n  destinations:\n{destinations}  recoveryPointObjective: 15m\n"
     );
     durable::write(&rules.join("rule.yaml"), rule, durable::SECRET)?;
-    let window = format!(
-        "apiVersion: replication.isthmus.dev/v1alpha1\nkind: SiteReplication\nmetadata: {{name: window}}\nspec:\n  siteRef: {{name: {name}}}\n  peers: []\n  recoveryWindow: 30d\n"
-    );
-    durable::write(&rules.join("window.yaml"), window, durable::SECRET)?;
     Ok(())
 }
 
 fn peer_document(name: &str, port: u16) -> String {
     format!(
-        "apiVersion: replication.isthmus.dev/v1alpha1\nkind: Peer\nmetadata: {{name: {name}}}\nspec:\n  type: Replicator\n  replicator:\n    siteID: {name}\n    endpoint: \"https://127.0.0.1:{port}\"\n    tls:\n      caRef: {{kind: Secret, name: own-tls}}\n      identities: [\"spiffe://{TRUST_DOMAIN}/site/{name}/replicator\"]\n    inbound:\n      - {{bucket: {BUCKET}, origins: [\"*\"], versionDeletes: Enabled}}\n"
+        "apiVersion: replication.isthmus.dev/v1alpha1\nkind: Peer\nmetadata: {{name: {name}}}\nspec:\n  type: Replicator\n  replicator:\n    siteID: {name}\n    endpoint: \"https://127.0.0.1:{port}\"\n    tls:\n      caRef: {{kind: Secret, name: own-tls}}\n      identities: [\"spiffe://{TRUST_DOMAIN}/site/{name}/replicator\"]\n    inbound:\n      - {{bucket: {BUCKET}, origins: [\"*\"]}}\n"
     )
 }
 

@@ -2,7 +2,7 @@
 //! sites do the work (`setup/joining.rs`).
 use crate::RequestArgs;
 use crate::replicate::all;
-use crate::replicate::options::{NEEDS_BUCKET, SiteOptions};
+use crate::replicate::options::SiteOptions;
 use crate::shared::client::{api, call};
 use crate::shared::output::{self, say_files};
 use crate::shared::resource::CHANGE_TIMEOUT;
@@ -68,11 +68,11 @@ async fn consent(
     site: &str,
     invited_days: Option<u32>,
 ) -> Result<Option<SiteRequest>, socket::Error> {
+    if let Some(why) = options.objection() {
+        return Err(socket::Error::refused(why));
+    }
     if !options.all {
         return if options.are_given() { Err(socket::Error::refused("these options need --all")) } else { Ok(None) };
-    }
-    if options.need_bucket() {
-        return Err(socket::Error::refused(NEEDS_BUCKET));
     }
     let mut request = options.request(vec![SitePeer { name: site.into(), direction: PeerDirection::Both }]);
     request.invited_recovery_days = invited_days.filter(|_| options.recovery_window.is_none());
@@ -146,9 +146,8 @@ pub async fn join(args: &JoinArgs) -> u8 {
         output::data(args.request.output, &joined);
     } else {
         let Joined { peer, files, there, reached_at } = joined;
-        let days = recovery_days.unwrap_or(30);
-        let next =
-            format!("isthmus replicate --all --with {peer} --recovery-window {days}d, or a BUCKET instead of --all");
+        let window = recovery_days.map(|days| format!(" --recovery-window {days}d")).unwrap_or_default();
+        let next = format!("isthmus replicate --all --with {peer}{window}, or a BUCKET instead of --all");
         let state = if is_up && consent.is_some() {
             format!("JOINED  {peer}.")
         } else if is_up {

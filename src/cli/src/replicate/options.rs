@@ -13,24 +13,24 @@ pub(crate) struct SiteOptions {
     /// Replicate all present and future buckets. In both directions, also share their settings and all users.
     #[arg(long)]
     pub all: bool,
-    /// Keep whatever is overwritten or deleted recoverable for this many days, such as 30d, and replicate every kind of
-    /// delete. Old versions that a bucket already has stay. `none` removes the window. The window of a named bucket wins over the
-    /// site's, also if it is `none`, and `auto` returns the bucket to the site's.
+    /// Change for how many days this site can undo overwrites and deletes, such as 7d. The default, `auto`, is 30d, or no limit
+    /// at a site that only receives. A named bucket's length wins over the site's, and `none` ends the window of what is not
+    /// replicated.
     #[arg(long, value_name = "DAYS", value_parser = parse_recovery_window)]
     pub recovery_window: Option<Window>,
-    /// Choose whether this site's changes become visible at the peers in the order in which they were made. The default,
-    /// auto, is commit-order with a recovery window, unless the peer has an external store.
+    /// Give up commit order with `none`, so that a large object delays no other. The default, auto, is commit-order, unless the
+    /// peer has an external store.
     #[arg(long, value_parser = ["commit-order", "none", "auto"])]
     pub ordering: Option<String>,
-    /// Expire overwritten and deleted versions after this many days, such as 30d, including those that exist now. With --all,
-    /// `none` removes the window. For a named bucket, `forever` keeps all versions, and `auto` returns it to the site's.
+    /// Expire overwritten and deleted versions after this many days, such as 90d, including those that exist now. `auto` removes
+    /// the setting. For a named bucket, `forever` keeps all versions, at every site and for good.
     #[arg(long, value_name = "DAYS", value_parser = parse_history_window)]
     pub history_window: Option<Window>,
-    /// Also replicate permanent deletes of versions, including those made before this command.
-    #[arg(long)]
-    pub version_deletes: bool,
-    /// Stop replicating permanent deletes.
-    #[arg(long, conflicts_with = "version_deletes", help_heading = HEADING)]
+    /// No effect: permanent deletes always replicate. The guides of 0.4.0 show this option.
+    #[arg(long = "version-deletes", hide = true)]
+    _version_deletes: bool,
+    /// Refused with the reason.
+    #[arg(long, hide = true)]
     no_version_deletes: bool,
     /// Replicate only these buckets: names, or patterns such as 'team-*'.
     #[arg(long, value_name = "PATTERN", value_delimiter = ',', help_heading = HEADING)]
@@ -78,7 +78,7 @@ pub(crate) enum Window {
     None,
     /// The bucket keeps its versions.
     Forever,
-    /// The bucket has no setting of its own.
+    /// The site or the bucket has no setting of its own.
     Auto,
 }
 
@@ -88,14 +88,13 @@ impl Window {
     }
 }
 
-pub(crate) const NEEDS_BUCKET: &str =
-    "auto and forever apply only to a named bucket; with --all, use a number of days or none";
-
 fn parse_recovery_window(text: &str) -> Result<Window, &'static str> {
     match text {
         window::NONE => Ok(Window::None),
         "auto" => Ok(Window::Auto),
-        window::FOREVER => Err("a recovery window has a limit; to keep all versions, use --history-window forever"),
+        window::FOREVER => {
+            Err("a recovery window is a number of days; to keep all versions, use --history-window forever")
+        }
         _ => parse_days(text).map(Window::Days),
     }
 }
@@ -121,6 +120,8 @@ impl SiteOptions {
             (!list.is_empty()).then(|| json!(Vec::from_iter(list.iter().filter(|it| !it.is_empty()))))
         };
         let window = |window: Window| json!(window.days().map(|days| format!("{days}d")));
+        // Only the site knows whether it may be without a recovery window.
+        let recovery = |value: Window| if value == Window::None { json!(window::NONE) } else { window(value) };
         let fields = [
             ("buckets.include", list(&self.include)),
             ("buckets.exclude", list(&self.exclude)),
@@ -128,8 +129,7 @@ impl SiteOptions {
             ("accounts", switch(self.accounts, self.no_accounts)),
             ("introductions", switch(self.introductions, self.no_introductions)),
             ("historyWindow", self.history_window.map(window)),
-            ("recoveryWindow", self.recovery_window.map(window)),
-            ("template.replicate.versionDeletes", switch(self.version_deletes, self.no_version_deletes)),
+            ("recoveryWindow", self.recovery_window.map(recovery)),
             ("template.readFromPeers", switch(self.read_from_peers, self.no_read_from_peers)),
             ("template.ordering", self.ordering.as_deref().map(|option| json!(ordering_value(option)))),
             ("template.recoveryPointObjective", self.rpo.as_ref().map(text)),
@@ -150,21 +150,28 @@ impl SiteOptions {
     /// Whether all given options also apply to a single bucket.
     pub fn suit_one_bucket(&self) -> bool {
         let windows = [self.history_window, self.recovery_window].into_iter().filter_map(|window| window?.days());
-        self.fields().len()
-            == windows.count() + usize::from(self.version_deletes) + usize::from(self.ordering.is_some())
+        self.fields().len() == windows.count() + usize::from(self.ordering.is_some())
     }
 
-    /// Whether a window has a value that only a named bucket can have.
-    pub fn need_bucket(&self) -> bool {
-        [self.history_window, self.recovery_window].iter().any(|it| matches!(it, Some(Window::Auto | Window::Forever)))
+    /// Returns why no site can do what the options ask for, if that is so.
+    pub fn objection(&self) -> Option<&'static str> {
+        let checks = [
+            (
+                self.no_version_deletes,
+                "permanent deletes can no longer stay at one site, because the peers would keep serving what was deleted. Each \
+                 site keeps those versions for its recovery window; omit --no-version-deletes",
+            ),
+            (
+                self.all && self.history_window == Some(Window::Forever),
+                "forever applies only to a named bucket; with --all, use a number of days or auto",
+            ),
+        ];
+        checks.into_iter().find_map(|(applies, why)| applies.then_some(why))
     }
 
-    /// Returns the request that changes one bucket at this site. There, no window is a setting of its own.
+    /// Returns the request that changes one bucket at this site. There, no history window is a setting of its own.
     pub fn request_for_bucket(&self, bucket: &str) -> SiteRequest {
         let mut request = SiteRequest { bucket: Some(bucket.into()), ..self.request(Vec::new()) };
-        if self.recovery_window == Some(Window::None) {
-            request.spec.insert("recoveryWindow".into(), window::NONE.into());
-        }
         if matches!(self.history_window, Some(Window::None | Window::Forever)) {
             request.spec.insert("historyWindow".into(), window::FOREVER.into());
         }

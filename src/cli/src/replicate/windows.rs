@@ -2,20 +2,18 @@
 use super::{Args, all};
 use crate::bucket::lifecycle;
 use crate::shared::{output, socket};
-use isthmus_admin::setup::site_replication::{SiteOutcome, SiteRequest, WindowNote};
+use isthmus_admin::setup::site_replication::{SiteRequest, WindowNote};
 use storage_core::lifecycle::{HISTORY_RULE, history_document};
 use storage_object::LifecycleQuestion;
 
 /// Checks that the site can set the recovery window, and returns the notes on what that will change.
-///
-/// A process of an earlier version would ignore the window, and replicate permanent deletes. It refuses this request.
 pub(super) async fn check_recovery_window(args: &Args) -> Result<Vec<WindowNote>, socket::Error> {
     let Some(days) = args.recovery_days() else { return Ok(Vec::new()) };
     let request = SiteRequest { dry_run: true, ..SiteRequest::for_window(args.bucket.clone(), Some(days)) };
-    let SiteOutcome { bucket_notes, rule_notes, .. } = all::submit(&args.request, &request).await?;
+    let notes = all::submit(&args.request, &request).await?.bucket_notes;
 
     // A history window replaces the expiry that the notes on the bucket describe.
-    Ok(if args.history_days().is_some() { rule_notes } else { [bucket_notes, rule_notes].concat() })
+    Ok(if args.history_days().is_some() { Vec::new() } else { notes })
 }
 
 /// Returns the note on what the bucket's history window is about to delete, or in a dry run would.

@@ -79,7 +79,7 @@ pub struct Args {
     /// Give the existing site's first user the secret key in ISTHMUS_SECRET_KEY. Without this option, another key is refused.
     #[arg(long, conflicts_with_all = ["config", "convert", "store", "nodes", "token", "token_file"])]
     replace_secret_key: bool,
-    /// Keep whatever is overwritten or deleted in any bucket recoverable for this many days, such as 30d.
+    /// Give all buckets a recovery window of this many days, such as 7d. By default, only replicated buckets have one.
     #[arg(long, value_name = "DAYS", value_parser = isthmus_rule::days::parse_days)]
     #[arg(conflicts_with_all = ["config", "store", "token", "token_file"])]
     recovery_window: Option<u32>,
@@ -102,8 +102,6 @@ pub struct Prepared {
     pub is_node: bool,
     /// The lines that say how to start the other nodes of a new site.
     next_steps: Vec<String>,
-    /// Whether this start has given the site its recovery window.
-    has_new_window: bool,
     /// Whether this start has generated the first user's secret key.
     has_new_secret: bool,
 }
@@ -125,15 +123,6 @@ impl Prepared {
             None => lines::print_console_url(addresses),
         }
         self.next_steps.iter().for_each(|line| say!("{line}"));
-    }
-
-    /// Applies a new recovery window to the site's earlier rules. The site can run without that, so a failure only warns.
-    pub(crate) async fn adopt_rules(&self) {
-        if let Some(dir) = self.dir.as_ref().filter(|_| self.has_new_window)
-            && let Err(why) = again::adopt_rules(dir).await
-        {
-            eprintln!("WARNING  Earlier rules do not use the recovery window: {why:#}");
-        }
     }
 }
 
@@ -157,7 +146,7 @@ pub fn prepare(args: &Args) -> Result<Prepared, u8> {
     let mut site = find_or_create_site(args, &typed).map_err(refuse)?;
     site.has_new_secret = is_new && std::env::var(SECRET_KEY_VARIABLE).is_err();
     if let Some((dir, days)) = args.dir.as_ref().zip(args.recovery_window) {
-        site.has_new_window = again::ensure_window(dir, days, &typed).map_err(refuse)?;
+        again::ensure_window(dir, days, &typed).map_err(refuse)?;
     }
     Ok(site)
 }
@@ -175,7 +164,6 @@ fn find_or_create_site(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
             dir: None,
             is_node,
             next_steps: Vec::new(),
-            has_new_window: false,
             has_new_secret: false,
         });
     };
@@ -227,7 +215,6 @@ fn find_or_create_site(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
         dir: Some(dir.clone()),
         is_node: false,
         next_steps: Vec::new(),
-        has_new_window: false,
         has_new_secret: false,
     })
 }

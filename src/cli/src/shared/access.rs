@@ -35,12 +35,8 @@ fn lines(access: &PeerAccess, format: Format) -> Vec<String> {
 }
 
 fn writable(grant: &Writable) -> String {
-    let rights = [
-        (grant.deletes, "deletes"),
-        (!grant.deletes, "no deletes"),
-        (grant.version_deletes, "version deletes"),
-        (grant.documents, "bucket configuration"),
-    ];
+    let rights =
+        [(grant.deletes, "deletes"), (!grant.deletes, "no deletes"), (grant.documents, "bucket configuration")];
     let rights: Vec<&str> = rights.into_iter().filter(|(applies, _)| *applies).map(|(_, right)| right).collect();
     format!("{} ({})", keys(&grant.bucket, &grant.prefix), rights.join(", "))
 }

@@ -69,7 +69,7 @@ pub fn gap_notes(sites: &SitesReport, list: impl Fn(&[String]) -> String) -> [No
         .map(|names| format!("a conflict stops the replication of {names}: see CONFLICT in isthmus status"));
     let without_rule = listed(&gaps.without_rule).map(|names| {
         let others = "or --all for every bucket; for an archive, use --to or --from instead of --with";
-        format!("no rule replicates {names}: isthmus replicate BUCKET --with {peer} --recovery-window 30d, {others}")
+        format!("no rule replicates {names}: isthmus replicate BUCKET --with {peer}, {others}")
     });
     let excluded = listed(&gaps.excluded).map(|names| format!("site replication leaves out {names}"));
     let unknown = report.unknown.iter().map(|why| format!("whether every bucket is replicated: {why}"));

@@ -4,19 +4,14 @@ use super::cluster::{Cluster, Error, chain};
 use isthmus_report::Kind;
 use isthmus_support::document;
 use kube::api::{Patch, PatchParams};
-use serde_json::Value as Json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use storage_core::text_file;
-use tokio::sync::watch;
 
 /// Owner of the fields that come from the file.
 const MANAGER: &str = "isthmus-site-file";
 /// How often the file is read. The kubelet takes up to a minute to update it.
 const READ_EVERY: Duration = Duration::from_secs(2);
-
-/// The names of the SiteReplications to which the file has added a recovery window, in the order of those changes.
-pub type NewWindows = watch::Sender<Vec<String>>;
 
 /// Applies the Site and any SiteReplication in `file`, if the file exists. Manual changes to the objects are preserved.
 ///
@@ -24,14 +19,6 @@ pub type NewWindows = watch::Sender<Vec<String>>;
 /// [`Error::Away`]: the API server is unreachable. [`Error::Unusable`]: the file is invalid or the API server rejects
 /// it.
 pub async fn apply(cluster: &Cluster, file: &Path) -> Result<(), Error> {
-    apply_noting(cluster, file, &NewWindows::default()).await
-}
-
-/// Like [`apply`], and adds to `new_windows` the SiteReplications that had no recovery window before.
-///
-/// # Errors
-/// Those of [`apply`].
-pub async fn apply_noting(cluster: &Cluster, file: &Path, new_windows: &NewWindows) -> Result<(), Error> {
     let wrong = |why: String| Error::Unusable(format!("{}: {why}", file.display()));
     let text = match text_file::read(file) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
@@ -48,9 +35,7 @@ pub async fn apply_noting(cluster: &Cluster, file: &Path, new_windows: &NewWindo
         let name = resource.get("metadata").and_then(|metadata| metadata.text("name"));
         let name = name.ok_or_else(|| wrong(format!("the {kind} resource has no metadata.name")))?;
         let manifest = resource.to_json();
-        let adds_window = has_window(&manifest) && lacks_window(cluster, kind, name).await;
         match cluster.api(kind).patch(name, &PatchParams::apply(MANAGER), &Patch::Apply(manifest)).await {
-            Ok(_) if adds_window => new_windows.send_modify(|names| names.push(name.into())),
             Ok(_) => {}
             Err(kube::Error::Api(status)) if status.code == 409 => {
                 let why = status.message;
@@ -63,29 +48,9 @@ pub async fn apply_noting(cluster: &Cluster, file: &Path, new_windows: &NewWindo
     Ok(())
 }
 
-fn has_window(manifest: &Json) -> bool {
-    manifest["spec"]["recoveryWindow"].is_string()
-}
-
-/// Whether a resource is known to be absent, or to have no recovery window.
-async fn lacks_window(cluster: &Cluster, kind: &str, name: &str) -> bool {
-    match cluster.api(kind).get_opt(name).await {
-        Ok(stored) => stored.is_none_or(|stored| !has_window(&stored.data)),
-        Err(error) => {
-            let error = chain(&error);
-            tracing::warn!(
-                name,
-                error,
-                "Cannot tell whether a recovery window is new; leaving earlier rules unchanged."
-            );
-            false
-        }
-    }
-}
-
 /// Applies `file` whenever its content changes from `applied`. A wrong store endpoint keeps the pod from becoming Ready, and an
 /// OrderedReady StatefulSet never replaces such a pod, so the correction must reach the running process.
-pub async fn follow(cluster: Cluster, file: PathBuf, mut applied: Option<Vec<u8>>, new_windows: NewWindows) {
+pub async fn follow(cluster: Cluster, file: PathBuf, mut applied: Option<Vec<u8>>) {
     let mut last_error = None;
     loop {
         tokio::time::sleep(READ_EVERY).await;
@@ -93,7 +58,7 @@ pub async fn follow(cluster: Cluster, file: PathBuf, mut applied: Option<Vec<u8>
         if content == applied {
             continue;
         }
-        let error = apply_noting(&cluster, &file, &new_windows).await.err().map(|error| error.to_string());
+        let error = apply(&cluster, &file).await.err().map(|error| error.to_string());
         match &error {
             None => applied = content,
             Some(why) if error != last_error => {

@@ -4,7 +4,6 @@ use super::{Reply, Visit, refresh_seconds, section};
 use crate::api::operations as api;
 use crate::console::error::Result;
 use crate::console::params::is_edited;
-use crate::setup::site_replication::WindowNote;
 use isthmus_report::resources::{ResourceReport, RuleRequest};
 use isthmus_report::view::members::{MemberRow, state_with_links};
 use isthmus_report::view::peers::PeerRow;
@@ -19,15 +18,10 @@ const PAGE_ROWS: usize = 50;
 const PROBLEMS_MAX: usize = 20;
 /// The maximum number of buckets to choose from for a new rule. With more, the user types the name.
 const CHOICES_MAX: usize = 500;
-/// The recovery window that the manual recommends.
-const PROPOSED_DAYS: u32 = 30;
 
 pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
-    let (listed, view) =
-        tokio::join!(resources(visit, &["ReplicationRule", "SiteReplication"]), super::sites::read(visit));
+    let (listed, view) = tokio::join!(resources(visit, &["ReplicationRule"]), super::sites::read(visit));
     let (report, mut rules) = listed?;
-    let proposed_days = proposed_days(&report, &rules);
-    rules.retain(|resource| resource.kind == "ReplicationRule");
     let mut access = visit.client.call(api::GET_PEER_ACCESS, &[]).await?;
     let mut links: HashMap<&str, Vec<&LinkReport>> = HashMap::new();
     for link in &report.links {
@@ -65,7 +59,7 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
         "both_ways": both_ways,
         "access": access, "grants": grants, "grant_pager": grant_pager,
         "buckets": (buckets.len() <= CHOICES_MAX).then_some(&buckets), "has_derived": !derived.is_empty(),
-        "bucket": visit.bucket(), "proposed_days": proposed_days,
+        "bucket": visit.bucket(),
         "is_replicated": report.links.iter().any(|link| link.bucket == visit.bucket()),
     });
     Ok(Reply::Page("rules.html", values))
@@ -115,7 +109,7 @@ pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
     let transports = visit.client.call(api::GET_TRANSPORT, &[]).await;
     let facts = transports.iter().flatten().map(|it| (&it.peer, [it.network_facts(), it.backlog_facts()].concat()));
     let values = json!({
-        "report": { "site": report.site, "peers": report.peers }, "proposed_days": proposed_days(&report, &all),
+        "report": { "site": report.site, "peers": report.peers },
         "resources": all, "sharing": section(sharing.clone()), "member_rows": members,
         "peer_rows": peers, "refresh_seconds": refresh_seconds(report.links.len()),
         "drills": Json::from_iter(access.into_iter().map(|it| (it.peer, it.runs_drills))),
@@ -126,12 +120,6 @@ pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
 
 fn has_window(resource: &ResourceReport) -> bool {
     resource.yaml.contains("\n  recoveryWindow: ")
-}
-
-/// Returns the recovery window that the forms propose. A site that has one is proposed none, which could shorten it.
-fn proposed_days(report: &SiteReport, resources: &[ResourceReport]) -> Option<u32> {
-    let has_own = resources.iter().any(|resource| resource.kind == "SiteReplication" && has_window(resource));
-    (!has_own && report.external_store.is_none()).then_some(PROPOSED_DAYS)
 }
 
 /// Reads the status, and the resources of some kinds.
@@ -151,8 +139,8 @@ pub async fn create(visit: &Visit<'_>) -> Result<Reply> {
         bucket: params.required("bucket")?.to_owned(),
         peer: params.required("peer")?.to_owned(),
         both: params.has("both"),
-        version_deletes: params.has("version_deletes"),
         dry_run: params.has("dry_run"),
+        ..RuleRequest::default()
     };
     let days = params.typed("recovery_days");
     let mut bucket_notes = Vec::new();
@@ -164,14 +152,6 @@ pub async fn create(visit: &Visit<'_>) -> Result<Reply> {
 
     let query = Vec::from_iter(days.map(|days| ("recovery_days", days)));
     let outcome = visit.client.submit(api::CREATE_RULE, &query, &request).await?;
-    if outcome.applied && days.is_none() {
-        // The rule is active, so a failure to describe it must not look like a failure to create it.
-        let reach = visit.client.call(api::FINISH_REPLICATION_SETUP, &[("bucket", &request.bucket)]).await;
-        bucket_notes.extend(reach.ok().and_then(|reach| reach.unprotected).map(|lacks| WindowNote {
-            is_warning: true,
-            message: format!("{lacks} To add one, open Replication > Sites at both sites, and choose Set the window."),
-        }));
-    }
     Ok(Reply::result(json!({ "rule": outcome, "request": request, "bucket_notes": bucket_notes })))
 }
 

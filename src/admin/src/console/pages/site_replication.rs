@@ -28,15 +28,8 @@ fn request(params: &Params, peer: Option<&str>, on_join: bool, dry_run: bool) ->
     json!({ "peers": peer.as_slice(), "spec": spec, "on_join": on_join, "dry_run": dry_run })
 }
 
-/// Sends a request. The notes of the result also say if it has set up replication without a window.
 async fn submit(visit: &Visit<'_>, request: Json) -> Result<SiteOutcome> {
-    let mut outcome = visit.client.submit(api::SET_UP_SITE_REPLICATION, &[], request).await?;
-    let warnings = outcome.resources.iter().flat_map(|it| &it.notes).filter_map(|note| note.strip_prefix("WARNING  "));
-    let warnings = warnings.map(|message| WindowNote { is_warning: true, message: message.into() });
-    if !visit.params.has("edit") {
-        outcome.bucket_notes.extend(warnings);
-    }
-    Ok(outcome)
+    visit.client.submit(api::SET_UP_SITE_REPLICATION, &[], request).await
 }
 
 /// Adds a peer, changes the resource of a member, or without a peer sets the site's recovery window.

@@ -25,8 +25,8 @@ pub fn decide(wanted: &ReplicationTerms, here: &Side, theirs: Option<&BucketSett
     let Some(own) = &here.bucket else {
         return if may_create && wanted.receive { Decision::Create } else { Decision::NeedsConsent };
     };
-    let send = wanted.send && !here.sends(wanted.version_deletes);
-    let receive = wanted.receive && !here.receives(wanted.version_deletes);
+    let send = wanted.send && !here.sends();
+    let receive = wanted.receive && !here.receives();
     let copy = match theirs {
         Some(theirs) if wanted.receive => to_copy(&wanted.copy, theirs, own),
         Some(theirs) => to_copy(&wanted.copy, own, theirs),
@@ -35,8 +35,8 @@ pub fn decide(wanted: &ReplicationTerms, here: &Side, theirs: Option<&BucketSett
     let missing = ReplicationTerms {
         send: send || !copy.is_empty() && !wanted.receive,
         receive: receive || !copy.is_empty() && wanted.receive,
-        version_deletes: wanted.version_deletes && (send || receive),
         copy,
+        ..ReplicationTerms::default()
     };
     let has_everything = missing == ReplicationTerms::default();
     match &here.consent {
@@ -106,11 +106,10 @@ mod tests {
     }
 
     fn side(has: &ReplicationTerms, consent: Option<ReplicationTerms>) -> Side {
-        let version_deletes = has.version_deletes;
         Side {
             bucket: Some(BucketSettings { versioned: true, ..BucketSettings::default() }),
-            grant: has.receive.then(|| GrantState { version_deletes, ..GrantState::default() }),
-            rules: Vec::from_iter(has.send.then(|| RuleState { version_deletes, ..RuleState::default() })),
+            grant: has.receive.then(GrantState::default),
+            rules: Vec::from_iter(has.send.then(RuleState::default)),
             consent,
             ..Side::default()
         }

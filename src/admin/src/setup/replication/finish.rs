@@ -3,7 +3,6 @@ use super::Replication;
 use super::relay::Relays;
 use crate::setup::error::Error;
 use crate::setup::site_replication::SiteRequest;
-use crate::setup::unprotected::Unprotected;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -28,10 +27,6 @@ pub struct BucketReach {
     /// The days of the bucket's explicit recovery window at this site.
     #[serde(default)]
     pub recovery_days: Option<u32>,
-    /// What the bucket lacks without such a window, in a sentence; absent if it has one or lacks nothing, or if
-    /// the store cannot have any.
-    #[serde(default)]
-    pub unprotected: Option<String>,
 }
 
 /// Returns how a list of changes names a new bucket. Peers compare these names, so they are part of the protocol.
@@ -55,32 +50,15 @@ pub fn recovery_window_change(bucket: &str) -> String {
 }
 
 impl Replication<'_> {
-    /// Sets a bucket's window, and changes no rule. With `is_minimum`, a longer window of the site wins.
+    /// Sets a bucket's window. With `is_minimum`, a longer window of the site wins.
     pub(in crate::setup) async fn set_recovery_window(
         self,
         bucket: &str,
         days: u32,
         is_minimum: bool,
     ) -> Result<Vec<String>, Error> {
-        let request = SiteRequest::for_window(Some(bucket.into()), Some(days));
-        Ok(Box::pin(self.local.site_replication().replicate_site(&SiteRequest {
-            is_minimum,
-            leaves_rules: true,
-            ..request
-        }))
-        .await?
-        .files)
-    }
-
-    /// Lets a bucket's earlier rules and grants use its window.
-    pub(in crate::setup) async fn adopt_bucket(self, bucket: &str) -> Result<Vec<String>, Error> {
-        let _turn = self.local.turn.lock().await;
-        let adoption = self
-            .local
-            .site_replication()
-            .plan_adoption(&self.local.site_replication().windows(), &|other| other == bucket)
-            .await?;
-        self.local.site_replication().adopt(&adoption).await
+        let request = SiteRequest { is_minimum, ..SiteRequest::for_window(Some(bucket.into()), Some(days)) };
+        Ok(Box::pin(self.local.site_replication().replicate_site(&request)).await?.files)
     }
 
     async fn ask_about_history(self, request: Request) -> Result<Response, Error> {
@@ -106,17 +84,9 @@ impl Replication<'_> {
         let has_unbounded_history =
             self.buckets_without_window().await.is_ok_and(|all| all.iter().any(|it| it == bucket));
 
-        let own = self.local.own()?;
+        let site = self.local.own()?.site_id;
         let recovery_days = self.local.site_replication().windows().recovery_days(bucket, None);
-        let snapshot = self.local.rules.borrow();
-        let rules = || snapshot.links_of(&self.local.site).map(|(rule, _)| rule).filter(|rule| rule.bucket == bucket);
-        let lacks = Unprotected {
-            is_external: false,
-            is_unordered: rules().any(|rule| !rule.commit_order),
-            withholds_deletes: rules().any(|rule| !rule.replicate.version_deletes),
-        };
-        let unprotected = if recovery_days.is_none() && own.external.is_none() { lacks.sentence(bucket) } else { None };
-        Ok(BucketReach { relayed_to, problems, has_unbounded_history, site: own.site_id, recovery_days, unprotected })
+        Ok(BucketReach { relayed_to, problems, has_unbounded_history, site, recovery_days })
     }
 
     /// Finishes a peer's request that made the changes in `files`, and so had this site's consent.

@@ -183,22 +183,19 @@ impl Half<'_> {
         }
     }
 
-    /// Gives the peer permission to write to the bucket, or extends that permission, if `terms` requires it. Waits
-    /// until the change is active, and returns the names of the files or objects written.
+    /// Gives the peer permission to write to the bucket if `terms` requires it. Waits until the change is active, and
+    /// returns the names of the files or objects written.
     pub async fn change_grant(&self, here: &Side, terms: &ReplicationTerms, mode: Mode) -> Result<Vec<String>, Error> {
-        let is_enough = |grant: &side::GrantState| grant.version_deletes || !terms.version_deletes;
         if !needs_grant(here, terms) {
             return Ok(Vec::new());
         }
         let Half { local, peer, bucket } = self;
         self.check_new_grant()?;
-        let written = local.documents.put_grant(&peer.name, bucket, terms.version_deletes, mode).await;
+        let written = local.documents.put_grant(&peer.name, bucket, mode).await;
         let written = written.map_err(Error::Resources)?;
         if mode == Mode::Apply {
-            let grant = |peer: &PeerDoc| side::grant(peer, bucket);
-            local
-                .wait_until_active(|now| now.peers.get(&peer.name).and_then(grant).is_some_and(|it| is_enough(&it)))
-                .await?;
+            let has_grant = |peer: &PeerDoc| peer.grant(bucket).is_some_and(|grant| !grant.is_pattern());
+            local.wait_until_active(|now| now.peers.get(&peer.name).is_some_and(has_grant)).await?;
         }
         Ok(vec![written])
     }
@@ -213,7 +210,7 @@ impl Half<'_> {
                 if !grant.prefix.is_empty() || !grant.origins.is_empty() || !grant.deletes || grant.documents =>
             {
                 Err(Error::Conflict(format!(
-                    "a new inbound entry for bucket {bucket} would override the options of the entry {:?} in Peer {peer}; add one with versionDeletes: Enabled by hand",
+                    "a new inbound entry for bucket {bucket} would override the options of the entry {:?} in Peer {peer}; add one by hand",
                     grant.bucket
                 )))
             }
@@ -224,7 +221,7 @@ impl Half<'_> {
         }
     }
 
-    /// Adds or extends the replication rule if `terms` requires it, and waits until it is active. Returns the names of
+    /// Adds the replication rule or changes its mode if `terms` requires it, and waits until it is active. Returns the names of
     /// the files or objects written.
     pub async fn change_rules(&self, here: &Side, terms: &ReplicationTerms, mode: Mode) -> Result<Vec<String>, Error> {
         let wanted = self.wanted_rule(here, terms);
@@ -233,15 +230,13 @@ impl Half<'_> {
             if self.local.rules.borrow().rules.len() >= RULES_MAX {
                 return Err(Error::Conflict(format!("the limit of {RULES_MAX} rules is reached; remove a rule first")));
             }
-            written.push(self.put_rule(&wanted, mode, true).await?);
+            written.push(self.put_rule(&wanted, mode).await?);
         }
         for rule in &here.rules {
             let change = extended(rule, wanted);
-            if change.version_deletes != rule.version_deletes {
-                written.push(self.put_rule(&change, mode, true).await?);
-            } else if change.active_active != rule.active_active {
+            if change.active_active != rule.active_active {
                 // The mode does not change what is sent. If it cannot be edited, the read-back tells the user.
-                written.extend(self.put_rule(&change, mode, false).await.ok());
+                written.extend(self.put_rule(&change, mode).await.ok());
             }
         }
         Ok(written)
@@ -251,8 +246,7 @@ impl Half<'_> {
     pub fn wanted_rule(&self, here: &Side, terms: &ReplicationTerms) -> RuleChange<'_> {
         let site = &self.local.site;
         let active_active = terms.receive || here.grant.is_some();
-        let version_deletes = terms.send && terms.version_deletes;
-        RuleChange { existing: None, site, bucket: self.bucket, peer: &self.peer.name, active_active, version_deletes }
+        RuleChange { existing: None, site, bucket: self.bucket, peer: &self.peer.name, active_active }
     }
 
     /// Checks that a change is not to a rule that a SiteReplication generates.
@@ -267,30 +261,24 @@ impl Half<'_> {
         )))
     }
 
-    /// Writes a rule. `begins` says that it is new, or gets the permanent deletes that come with a recovery window.
-    async fn put_rule(&self, change: &RuleChange<'_>, mode: Mode, begins: bool) -> Result<String, Error> {
+    async fn put_rule(&self, change: &RuleChange<'_>, mode: Mode) -> Result<String, Error> {
         self.check_written(change)?;
         let (name, written) = self.local.documents.put_rule(change, mode).await.map_err(Error::Resources)?;
         if mode == Mode::Apply {
-            let wanted = (change.active_active, change.version_deletes);
-            let is_wanted = |rule: &isthmus_rule::Rule| (rule.active_active, rule.replicate.version_deletes) == wanted;
+            let is_wanted = |rule: &isthmus_rule::Rule| rule.active_active == change.active_active;
             self.local.wait_until_active(|now| now.rules.get(&name).is_some_and(is_wanted)).await?;
-            if begins {
-                Box::pin(self.select_ordering(&name)).await?;
-            }
         }
         Ok(written)
     }
 }
 
-/// Whether `terms` requires a new or wider grant.
+/// Whether `terms` requires a new grant.
 pub(in crate::setup) fn needs_grant(here: &Side, terms: &ReplicationTerms) -> bool {
-    terms.receive && here.grant.as_ref().is_none_or(|grant| terms.version_deletes && !grant.version_deletes)
+    terms.receive && here.grant.is_none()
 }
 
-/// Returns an existing rule with the options of `wanted` added to its own.
+/// Returns an existing rule in the mode that both it and `wanted` need.
 pub(in crate::setup) fn extended<'a>(rule: &'a side::RuleState, wanted: RuleChange<'a>) -> RuleChange<'a> {
     let active_active = wanted.active_active || rule.active_active;
-    let version_deletes = wanted.version_deletes || rule.version_deletes;
-    RuleChange { existing: Some(&rule.name), active_active, version_deletes, ..wanted }
+    RuleChange { existing: Some(&rule.name), active_active, ..wanted }
 }

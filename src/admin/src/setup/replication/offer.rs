@@ -19,8 +19,24 @@ impl Replication<'_> {
     /// Answers a peer's request for the state of a bucket's replication here. The state is disclosed only if the peer
     /// may write to the bucket, a rule sends the bucket to it, or an `isthmus replicate` command here is waiting for
     /// it.
-    pub(in crate::setup) async fn describe(self, peer: &str, bucket: &str) -> Result<Answer, Error> {
-        let mut side = self.half(peer, bucket)?.read().await?;
+    pub(in crate::setup) async fn describe(
+        self,
+        peer: &str,
+        bucket: &str,
+        ignores_version_deletes: bool,
+    ) -> Result<Answer, Error> {
+        let half = self.half(peer, bucket)?;
+        let mut side = half.read().await?;
+
+        // The command of 0.4.0 fails unless a rule and the grant at its destination agree on permanent deletes.
+        if !ignores_version_deletes && !side.rules.is_empty() {
+            let there = self.remote_side(&half.peer, bucket).await;
+            let accepts = there.side().and_then(|it| it.grant.as_ref()).is_some_and(|it| it.version_deletes);
+            for rule in &mut side.rules {
+                rule.version_deletes &= accepts;
+            }
+        }
+
         let is_shared = side.is_shared();
         let offered = side.consent.clone().filter(|consent| consent.send && !side.is_suspended).unwrap_or_default();
         side.bucket = side.bucket.map(|settings| with_texts(&settings, &offered.copy));
@@ -49,7 +65,7 @@ impl Replication<'_> {
         files.extend(half.change_grant(&here, &wanted, Mode::Apply).await?);
         // This only switches the mode of an existing rule. A new rule must wait for the SendBack.
         files.extend(half.change_rules(&here, &ReplicationTerms { send: false, ..wanted.clone() }, Mode::Apply).await?);
-        let needs_send_back = wanted.send && !here.sends(wanted.version_deletes);
+        let needs_send_back = wanted.send && !here.sends();
         if !needs_send_back {
             half.remove_consent()?;
         }

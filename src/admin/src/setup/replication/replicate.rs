@@ -36,7 +36,8 @@ impl Replication<'_> {
 
     /// Asks a peer for the state of a bucket's replication there.
     pub(in crate::setup) async fn remote_side(self, peer: &PeerDoc, bucket: &str) -> Remote {
-        match self.local.ask(peer, &Question::Describe { bucket: bucket.into() }).await {
+        let question = Question::Describe { bucket: bucket.into(), ignores_version_deletes: true };
+        match self.local.ask(peer, &question).await {
             Ok(Answer::Described(side)) => side.map_or(Remote::Unshared, Remote::Shared),
             Ok(_) => Remote::Unreachable(Error::unexpected_response(&peer.name).to_string()),
             Err(error) => Remote::Unreachable(error.to_string()),
@@ -61,7 +62,7 @@ impl Replication<'_> {
         }
         let state = self.read_back(bucket, peer).await?;
         let mut command = Command { history_days, recovery_days, ..Command::new(half, terms, &state)? };
-        // The window comes before the consent, with which the peer can begin to send permanent deletes.
+        // The window comes before the consent, with which the peer can begin to send deletes.
         if let Some(days) = recovery_days {
             command.check_buckets()?;
             command.done.files.extend(self.set_recovery_window(bucket, days, false).await?);
@@ -71,9 +72,6 @@ impl Replication<'_> {
             command.run().await?;
             command.done.files.extend(self.complete_relays(bucket).await.files);
             command.done.files.dedup();
-        }
-        if recovery_days.is_some() {
-            command.done.files.extend(self.adopt_bucket(bucket).await?);
         }
         if let Some(days) = history_days {
             command.done.files.push(self.set_history(bucket, Some(days)).await?);
@@ -103,7 +101,7 @@ pub(in crate::setup) struct Command<'a> {
 impl<'a> Command<'a> {
     pub fn new(half: Half<'a>, terms: &'a ReplicationTerms, state: &'a ReadBack) -> Result<Self, Error> {
         let ReadBack { bucket, peer, here, there } = state;
-        let peer_sends = |side: &&Side| side.sends(false) || side.consent.as_ref().is_some_and(|it| it.send);
+        let peer_sends = |side: &&Side| side.sends() || side.consent.as_ref().is_some_and(|it| it.send);
         let source = there.side().filter(|_| terms.receive).filter(peer_sends).and_then(|side| side.bucket.as_ref());
         let Some(own) = here.bucket.as_ref().or(source) else {
             return Err(match terms.send {
@@ -224,15 +222,11 @@ impl<'a> Command<'a> {
         let peer = &peer.name;
         let command = self.mirrored_command(known_as)?;
         self.done.run_at_peer = Some(command.clone());
-        let warning = match self.terms.version_deletes {
-            true => " Versions that were permanently deleted earlier will then be deleted at the other site too.",
-            false => "",
-        };
         let changed = if self.recovery_days.is_some() { "only the recovery window" } else { "nothing" };
         Ok(match self.here.bucket {
             Some(_) => format!(
                 "{peer} has not agreed to replicate bucket {bucket} with these options, so {changed} was changed. To \
-                 complete the setup at both sites, run the following at {peer} within 24 hours.{warning}\n\n{command}"
+                 complete the setup at both sites, run the following at {peer} within 24 hours.\n\n{command}"
             ),
             None => {
                 format!(
@@ -282,7 +276,10 @@ impl<'a> Command<'a> {
     }
 
     fn proposal(&self, settings: BucketSettings) -> Proposal {
-        Proposal { terms: self.terms.clone(), settings }
+        // A site on 0.4.0 whose waiting command has asked for permanent deletes enables them only if the proposal does too.
+        let consent = self.there.side().and_then(|there| there.consent.as_ref());
+        let version_deletes = consent.is_some_and(|it| it.version_deletes);
+        Proposal { terms: ReplicationTerms { version_deletes, ..self.terms.clone() }, settings }
     }
 
     /// The command for the peer. The user pastes it into a shell, so the name that the peer supplied is validated.

@@ -32,6 +32,7 @@ pub struct Side {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct GrantState {
+    /// Whether the grant accepts permanent deletes.
     pub version_deletes: bool,
     /// Descriptions of the restrictions, such as a prefix, that keep the peer from replicating the entire bucket to this site.
     pub limits: Vec<String>,
@@ -43,6 +44,7 @@ pub struct GrantState {
 pub struct RuleState {
     pub name: String,
     pub active_active: bool,
+    /// Whether the rule sends permanent deletes.
     pub version_deletes: bool,
     /// The restrictions that make the rule send less than the whole bucket.
     pub limits: Vec<String>,
@@ -101,22 +103,19 @@ impl Side {
         self.bucket.as_ref().is_some_and(|bucket| bucket.versioned)
     }
 
-    /// Whether the peer may write versions to the bucket. With `version_deletes`, it must also be allowed to delete
-    /// them permanently.
-    pub fn receives(&self, version_deletes: bool) -> bool {
-        self.is_versioned() && self.grant.as_ref().is_some_and(|grant| grant.version_deletes || !version_deletes)
+    /// Whether the peer may write versions to the bucket.
+    pub fn receives(&self) -> bool {
+        self.is_versioned() && self.grant.is_some()
     }
 
-    /// Whether rules replicate the bucket to the peer, including permanent deletes if `version_deletes` is set.
-    pub fn sends(&self, version_deletes: bool) -> bool {
-        self.is_versioned()
-            && !self.rules.is_empty()
-            && self.rules.iter().all(|rule| rule.version_deletes || !version_deletes)
+    /// Whether rules replicate the bucket to the peer.
+    pub fn sends(&self) -> bool {
+        self.is_versioned() && !self.rules.is_empty()
     }
 
     /// Whether this site is set up to send and receive the bucket as `terms` requires.
     pub fn fulfils(&self, terms: &ReplicationTerms) -> bool {
-        (!terms.send || self.sends(terms.version_deletes)) && (!terms.receive || self.receives(terms.version_deletes))
+        (!terms.send || self.sends()) && (!terms.receive || self.receives())
     }
 
     /// Describes the restrictions, such as a prefix filter, that limit replication to part of the bucket. Only the
@@ -138,7 +137,7 @@ pub fn grant(peer: &PeerDoc, bucket: &str) -> Option<GrantState> {
         (!admits_peer, format!("does not list {} in origins", peer.site_id)),
     ];
     let limits = describe_applicable_limits(&format!("the inbound entry of Peer {}", peer.name), limits);
-    Some(GrantState { version_deletes: grant.version_deletes, limits })
+    Some(GrantState { version_deletes: grant.deletes, limits })
 }
 
 /// Returns the rules of `site` that replicate a bucket to a peer. A rule without a filter overrides all rules of lower priority.
@@ -165,7 +164,7 @@ pub fn rules(
             (rule.suspend || to.suspend, "has suspend: true".into()),
         ];
         let link = links.iter().find(|link| link.rule == rule.name && link.peer == peer);
-        let version_deletes = replicate.version_deletes;
+        let version_deletes = replicate.delete_markers;
         let limits = describe_applicable_limits(&format!("rule {}", rule.name), limits);
         let link = link.map_or(LinkState::Absent, link_state);
         RuleState { name: rule.name.clone(), active_active: rule.active_active, version_deletes, limits, link }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 pub use storage_s3::provision::settings::Copyable;
 
-/// The options with which a site replicates a bucket with a peer: directions, permanent deletes and settings to copy.
+/// The options with which a site replicates a bucket with a peer: directions and settings to copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "Terms")]
@@ -13,7 +13,7 @@ pub struct ReplicationTerms {
     pub send: bool,
     /// Whether this site receives the bucket from the peer, which requires an `inbound` entry in the Peer resource.
     pub receive: bool,
-    /// Whether permanent deletes of versions are replicated.
+    /// No effect here. A site on 0.4.0 replicates permanent deletes only if it is set.
     pub version_deletes: bool,
     /// The bucket settings to copy once, during setup.
     pub copy: BTreeSet<Copyable>,
@@ -27,10 +27,7 @@ impl ReplicationTerms {
 
     /// Whether these options allow everything that `other` requests.
     pub fn covers(&self, other: &ReplicationTerms) -> bool {
-        (self.send || !other.send)
-            && (self.receive || !other.receive)
-            && (self.version_deletes || !other.version_deletes)
-            && self.copy.is_superset(&other.copy)
+        (self.send || !other.send) && (self.receive || !other.receive) && self.copy.is_superset(&other.copy)
     }
 
     /// Returns the `isthmus replicate` command line for these options.
@@ -40,13 +37,12 @@ impl ReplicationTerms {
             (true, false) => "--to",
             (false, _) => "--from",
         };
-        let deletes = if self.version_deletes { " --version-deletes" } else { "" };
         let copy = match self.copy.len() {
             0 => String::new(),
             count if count == Copyable::ALL.len() => " --copy-settings".into(),
             _ => format!(" --copy-settings={}", self.copy_list()),
         };
-        format!("isthmus replicate {bucket} {direction} {peer}{deletes}{copy}")
+        format!("isthmus replicate {bucket} {direction} {peer}{copy}")
     }
 
     /// The value of `--copy-settings`.

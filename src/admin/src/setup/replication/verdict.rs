@@ -72,14 +72,7 @@ impl ReadBack {
     /// [`ReadBack::read_millis`].
     pub fn verdict(&self, terms: &ReplicationTerms, since: (u64, Option<u64>)) -> Verdict {
         let peer = &self.peer;
-        let mut limits = self.limits(terms);
-        for (from, to, direction) in self.directions(terms).into_iter().filter(|_| !terms.version_deletes) {
-            if from.sends(true) && to.receives(false) && !to.receives(true) {
-                limits.push(format!(
-                    "the rule sends permanent deletes {direction}, but the grant refuses them (add --version-deletes)"
-                ));
-            }
-        }
+        let limits = self.limits(terms);
         if !limits.is_empty() {
             return Verdict::Partial(limits);
         }
@@ -139,54 +132,33 @@ impl ReadBack {
         }
     }
 
-    /// The sending and receiving side of each direction in the terms; empty if the peer's side is unknown.
-    fn directions(&self, terms: &ReplicationTerms) -> Vec<(&Side, &Side, String)> {
+    /// The sending side and the name of each direction in the terms; empty if the peer's side is unknown.
+    fn directions(&self, terms: &ReplicationTerms) -> Vec<(&Side, String)> {
         let Some(there) = self.there.side() else { return Vec::new() };
-        let outbound = terms.send.then(|| (&self.here, there, format!("to {}", self.peer)));
-        let inbound = terms.receive.then(|| (there, &self.here, format!("from {}", self.peer)));
+        let outbound = terms.send.then(|| (&self.here, format!("to {}", self.peer)));
+        let inbound = terms.receive.then(|| (there, format!("from {}", self.peer)));
         outbound.into_iter().chain(inbound).collect()
     }
 
-    /// Returns notes to print after the result: which deletes are replicated, whether the reverse direction is active,
-    /// and which bucket settings differ.
+    /// Returns notes to print after the result: whether the reverse direction is active, and which bucket settings differ.
     pub fn notes(&self, terms: &ReplicationTerms) -> Vec<String> {
         let ReadBack { bucket, peer, here, .. } = self;
-        let mut notes = vec![self.note_on_deletes(terms)];
+        let mut notes = Vec::new();
         let there = self.there.side();
-        if !terms.receive && here.receives(false) && there.is_none_or(|there| there.sends(false)) {
+        if !terms.receive && here.receives() && there.is_none_or(|there| there.sends()) {
             notes
                 .push(format!("The reverse direction stays enabled: {peer} may still write to {bucket} at this site."));
         }
-        if !terms.send && here.sends(false) {
+        if !terms.send && here.sends() {
             notes.push(format!("The reverse direction stays enabled: this site still sends {bucket} to {peer}."));
         }
-        for (from, _, direction) in self.directions(terms).into_iter().filter(|_| terms.send && terms.receive) {
+        for (from, direction) in self.directions(terms).into_iter().filter(|_| terms.send && terms.receive) {
             notes.extend(from.rules.iter().filter(|rule| !rule.active_active).map(|rule| {
                 format!("Rule {} (sending {direction}) has mode OneWay; set mode: ActiveActive by hand.", rule.name)
             }));
         }
         notes.extend(self.notes_on_settings());
         notes
-    }
-
-    fn note_on_deletes(&self, terms: &ReplicationTerms) -> String {
-        let directions = self.directions(terms);
-        let with_deletes = directions.iter().filter(|(from, to, _)| from.sends(true) && to.receives(true));
-        let with_deletes: Vec<&str> = with_deletes.map(|(_, _, direction)| direction.as_str()).collect();
-        let permanent = match with_deletes[..] {
-            [] if directions.is_empty()
-                && self.here.fulfils(&ReplicationTerms { version_deletes: true, ..terms.clone() }) =>
-            {
-                format!("are enabled at this site; whether {} has enabled them is unknown", self.peer)
-            }
-            [] if terms.version_deletes => format!("are not replicated until {} has agreed to them", self.peer),
-            [] => "are not replicated; add --recovery-window 30d".into(),
-            [direction] if directions.len() > 1 => format!("are replicated only {direction}; add --version-deletes"),
-            _ => "are replicated".into(),
-        };
-        let markers =
-            if self.limits(terms).is_empty() { "Delete markers and their removal are replicated. " } else { "" };
-        format!("{markers}Permanent deletes of versions {permanent}.")
     }
 
     fn notes_on_settings(&self) -> Vec<String> {
@@ -259,14 +231,13 @@ mod tests {
     fn any_flaw_at_either_site_prevents_replicated() {
         let verdict = |here, there| read(here, Remote::Shared(Box::new(there))).verdict(&both_ways(), SINCE);
         assert_eq!(verdict(complete(), complete()), Verdict::Replicated);
-        let flaws: [fn(&mut Side); 12] = [
+        let flaws: [fn(&mut Side); 11] = [
             |side| side.bucket = None,
             |side| side.bucket = Some(BucketSettings::default()),
             |side| side.grant = None,
             |side| side.grant = Some(GrantState { limits: vec!["prefix".into()], ..GrantState::default() }),
             |side| side.rules.clear(),
             |side| side.rules[0].limits.push("filter".into()),
-            |side| side.rules[0].version_deletes = true,
             |side| side.rules[0].link = LinkState::Absent,
             |side| side.rules[0].link = LinkState::Parked,
             |side| side.rules[0].link = LinkState::Drained { at_millis: 9 },
@@ -282,15 +253,21 @@ mod tests {
     }
 
     #[test]
-    fn an_unread_peer_or_missing_version_deletes_prevent_replicated() {
+    fn an_unread_peer_prevents_replicated() {
         let verdict = |there| read(complete(), there).verdict(&both_ways(), SINCE);
         assert_matches!(verdict(Remote::Unshared), Verdict::Blocked(_));
         assert_matches!(verdict(Remote::Unreachable("down".into())), Verdict::Blocked(_));
-        let state = read(complete(), Remote::Shared(Box::new(complete())));
-        assert_matches!(
-            state.verdict(&ReplicationTerms { version_deletes: true, ..both_ways() }, SINCE),
-            Verdict::Blocked(_)
-        );
+    }
+
+    #[test]
+    fn the_earlier_options_for_permanent_deletes_make_no_difference() {
+        let mut there = complete();
+        there.rules[0].version_deletes = true;
+        let state = read(complete(), Remote::Shared(Box::new(there)));
+        for version_deletes in [false, true] {
+            let terms = ReplicationTerms { version_deletes, ..both_ways() };
+            assert_eq!(state.verdict(&terms, SINCE), Verdict::Replicated);
+        }
     }
 
     #[test]

@@ -51,8 +51,8 @@ impl Documents for Objects {
         Ok(vec![format!("Peer/{site}"), format!("ConfigMap/{PEER_CAS}")])
     }
 
-    async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String> {
-        let edit = |inbound: &mut Vec<Json>| add_grant(inbound, bucket, version_deletes);
+    async fn put_grant(&self, peer: &str, bucket: &str, mode: Mode) -> Result<String, String> {
+        let edit = |inbound: &mut Vec<Json>| add_grant(inbound, bucket);
         if mode == Mode::Apply {
             self.cluster.edit_list("Peer", peer, INBOUND, edit).await?;
         }
@@ -84,8 +84,7 @@ impl Documents for Objects {
         let destinations = spec.as_ref().and_then(|spec| spec["destinations"].as_array());
         if destinations.is_some_and(|all| all.len() > 1) {
             return Err(format!(
-                "{RULE}/{name} also sends to other peers; set {} there, then try again",
-                rule.by_hand()
+                "{RULE}/{name} also sends to other peers; set mode: ActiveActive there, then try again"
             ));
         }
         let manifest = manifest_to_json(&rule.stored_manifest(&name));
@@ -236,23 +235,23 @@ mod tests {
         assert!(objects.add_peer(&other).await.unwrap_err().contains("exists"));
         let ca = dir.path().join("configmaps").join(PEER_CAS).join("ams.crt");
         assert_eq!(std::fs::read_to_string(&ca).unwrap(), "the CA", "the next connection has it already");
-        objects.put_grant("ams", "photos", false, Mode::Apply).await.unwrap();
-        objects.put_grant("ams", "logs", false, Mode::Apply).await.unwrap();
+        objects.put_grant("ams", "photos", Mode::Apply).await.unwrap();
+        objects.put_grant("ams", "logs", Mode::Apply).await.unwrap();
         let peer = mock.get("Peer", "ams")["spec"]["replicator"].clone();
         assert_eq!(peer["inbound"], json!([{"bucket": "photos"}, {"bucket": "logs"}]));
         assert_eq!(peer["tls"]["caRef"], json!({"kind": "ConfigMap", "name": PEER_CAS, "key": "ams.crt"}));
         let (site, bucket, peer) = ("local", "photos", "ams");
-        let new = RuleChange { existing: None, site, bucket, peer, active_active: true, version_deletes: false };
+        let new = RuleChange { existing: None, site, bucket, peer, active_active: false };
         let (rule, _) = objects.put_rule(&new, Mode::Apply).await.unwrap();
         assert_eq!(mock.get("ReplicationRule", &rule)["spec"]["siteRef"]["name"], "local");
 
-        objects.put_grant("ams", "logs", true, Mode::Apply).await.unwrap();
-        let inbound = json!([{"bucket": "photos"}, {"bucket": "logs", "versionDeletes": "Enabled"}]);
+        objects.put_grant("ams", "logs", Mode::Apply).await.unwrap();
+        let inbound = json!([{"bucket": "photos"}, {"bucket": "logs"}]);
         assert_eq!(mock.get("Peer", "ams")["spec"]["replicator"]["inbound"], inbound);
-        let edit = RuleChange { existing: Some(&rule), version_deletes: true, ..new };
+        let edit = RuleChange { existing: Some(&rule), active_active: true, ..new };
         objects.put_rule(&edit, Mode::Apply).await.unwrap();
         let spec = mock.get("ReplicationRule", &rule)["spec"].clone();
-        assert_eq!((&spec["replicate"]["versionDeletes"], &spec["bucket"]), (&"Enabled".into(), &"photos".into()));
+        assert_eq!((&spec["mode"], &spec["bucket"]), (&"ActiveActive".into(), &"photos".into()));
 
         // Only an operator may change a rule that also sends to other peers.
         mock.put("ReplicationRule", "mesh", json!({"destinations": [{"peer": "ams"}, {"peer": "waw"}]}));

@@ -25,14 +25,12 @@ pub struct RuleChange<'a> {
     pub bucket: &'a str,
     pub peer: &'a str,
     pub active_active: bool,
-    pub version_deletes: bool,
 }
 
 impl RuleChange<'_> {
     /// The manifest of the rule.
     pub fn manifest(&self, name: &str) -> String {
-        let rule = documents::rule(name, self.site, self.bucket, self.peer, self.active_active);
-        if self.version_deletes { rule + "  replicate: {versionDeletes: Enabled}\n" } else { rule }
+        documents::rule(name, self.site, self.bucket, self.peer, self.active_active)
     }
 
     /// The manifest that a command stores. A one-way rule must not relay before its destination accepts that, which the
@@ -43,11 +41,7 @@ impl RuleChange<'_> {
 
     /// The merge patch that makes this change to the spec of an existing rule.
     pub(in crate::setup) fn patch(&self) -> Json {
-        let mut patch = json!({"mode": if self.active_active { "ActiveActive" } else { "OneWay" }});
-        if self.version_deletes {
-            patch["replicate"] = json!({"versionDeletes": "Enabled"});
-        }
-        patch
+        json!({"mode": if self.active_active { "ActiveActive" } else { "OneWay" }})
     }
 
     /// Returns an unused name for a new rule. Names can collide: bucket `a-to-b` with peer `c` and bucket `a` with peer
@@ -57,11 +51,6 @@ impl RuleChange<'_> {
         // A bucket name may have a hyphen beside a dot, and a resource name may not.
         let name = if name.contains(".-") || name.contains("-.") { name.replace('.', "-") } else { name };
         free_name(&name, is_taken)
-    }
-
-    /// Returns the settings that an operator must add manually if the rule cannot be edited automatically.
-    pub fn by_hand(&self) -> &'static str {
-        if self.version_deletes { "replicate.versionDeletes: Enabled" } else { "mode: ActiveActive" }
     }
 }
 
@@ -79,8 +68,8 @@ pub trait Documents: Send + Sync {
     async fn check(&self) -> Result<(), String>;
     /// Writes the Peer resource and the CA of another site.
     async fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String>;
-    /// Lets a peer write to a bucket here: adds an inbound entry, or enables `versionDeletes` in the existing one.
-    async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String>;
+    /// Lets a peer write to a bucket here, by adding an inbound entry.
+    async fn put_grant(&self, peer: &str, bucket: &str, mode: Mode) -> Result<String, String>;
     /// Adds or edits a replication rule. The first returned value is the rule's name. An edit that could damage an
     /// operator's manual changes is refused.
     async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String>;

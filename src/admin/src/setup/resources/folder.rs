@@ -31,6 +31,9 @@ const LARGE_FILE_BYTES: usize = 64 << 10;
 /// The first line of a resource that a command has written or changed, by which isthmus still recognizes the file as its own.
 pub(in crate::setup) const PATCHED: &str = "# Managed by isthmus. Remove this line to manage the resource by hand.\n";
 
+/// The line that commands of 0.4.0 add to a rule. An edit keeps it, because it decides what is sent to a peer on that release.
+const VERSION_DELETES: &str = "  replicate: {versionDeletes: Enabled}\n";
+
 /// Writes a site's resources as files.
 #[derive(Clone)]
 pub struct Folder {
@@ -67,15 +70,21 @@ impl Place {
         text.ok_or_else(|| anyhow::anyhow!("cannot edit {} safely; set {spec} in its spec by hand", shown(&self.file)))
     }
 
-    /// Whether the file holds nothing but the generated manifest of this rule, with any of its options.
+    /// Returns [`VERSION_DELETES`] if this rule has that field, and otherwise nothing.
+    fn earlier_line(&self) -> &'static str {
+        let field = self.node.get("spec").and_then(|spec| spec.get("replicate")?.text("versionDeletes"));
+        if field == Some("Enabled") { VERSION_DELETES } else { "" }
+    }
+
+    /// Whether the file holds nothing but the generated manifest of this rule, in either mode.
     fn holds_only(&self, name: &str, rule: &RuleChange<'_>) -> bool {
-        let is_generated = |(active_active, version_deletes)| {
-            let rule = RuleChange { active_active, version_deletes, ..*rule };
-            let is_same = |text: &String| document::parse(text).is_ok_and(|it| it[0].to_json() == self.node.to_json());
-            [rule.stored_manifest(name), rule.manifest(name)].iter().any(is_same)
+        let is_same = |text: String| document::parse(&text).is_ok_and(|it| it[0].to_json() == self.node.to_json());
+        let is_generated = |active_active| {
+            let rule = RuleChange { active_active, ..*rule };
+            [rule.stored_manifest(name), rule.manifest(name)].into_iter().any(|it| is_same(it + self.earlier_line()))
         };
         let is_alone = self.among == 1 && read_text(&self.file).is_ok_and(|text| !text.contains('#'));
-        is_alone && [(false, false), (false, true), (true, false), (true, true)].into_iter().any(is_generated)
+        is_alone && [false, true].into_iter().any(is_generated)
     }
 }
 
@@ -87,18 +96,18 @@ impl Documents for Folder {
     async fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String> {
         Ok(self.notify_written(Folder::add_peer(self, other))?)
     }
-    async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String> {
-        Ok(self.notify_written(self.write_grant(peer, bucket, version_deletes, mode))?)
+    async fn put_grant(&self, peer: &str, bucket: &str, mode: Mode) -> Result<String, String> {
+        Ok(self.notify_written(self.write_grant(peer, bucket, mode))?)
     }
     async fn put_origins(&self, peer: &str, bucket: &str, origins: &[String]) -> anyhow::Result<String> {
         let file = self.peer(peer)?.file;
-        let changed = grant::widen(&read_text(&file)?, peer, bucket, false, Some(origins));
+        let changed = grant::put(&read_text(&file)?, peer, bucket, Some(origins));
         let changed = changed.ok_or_else(|| anyhow::anyhow!("cannot edit `inbound` in {} safely", shown(&file)))?;
         self.notify_written(write(&file, &changed))?;
         Ok(shown(&file))
     }
     async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String> {
-        let (name, file) = match rule.existing {
+        let (name, file, earlier_line) = match rule.existing {
             Some(name) if let Some(place) = self.rule(name).ok().filter(Place::is_patched) => {
                 let text = place.patched(&rule.patch()).map_err(|e| format!("{e:#}"))?;
                 if mode == Mode::Apply {
@@ -106,11 +115,14 @@ impl Documents for Folder {
                 }
                 return Ok((name.into(), shown(&place.file)));
             }
-            Some(name) => (name.to_owned(), self.generated_rule(name, rule)?),
-            None => self.new_rule(rule)?,
+            Some(name) => {
+                let place = self.generated_rule(name, rule)?;
+                (name.to_owned(), place.file.clone(), place.earlier_line())
+            }
+            None => self.new_rule(rule).map(|(name, file)| (name, file, ""))?,
         };
         if mode == Mode::Apply {
-            self.notify_written(write(&file, &rule.stored_manifest(&name)))?;
+            self.notify_written(write(&file, &(rule.stored_manifest(&name) + earlier_line)))?;
         }
         Ok((name, shown(&file)))
     }
@@ -262,13 +274,13 @@ impl Folder {
         self.rules.join(format!("{stem}.yaml"))
     }
 
-    /// Adds or widens an inbound entry; returns the file.
-    fn write_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, Error> {
+    /// Adds an inbound entry; returns the file.
+    fn write_grant(&self, peer: &str, bucket: &str, mode: Mode) -> Result<String, Error> {
         let place = self.peer(peer)?;
         let file = shown(&place.file);
         let text = read_text(&place.file).map_err(|e| Resources(format!("cannot read {file}: {e}")))?;
-        let entry = grant::entry(bucket, version_deletes);
-        let changed = grant::put(&text, peer, bucket, version_deletes).ok_or_else(|| {
+        let entry = grant::entry(bucket);
+        let changed = grant::put(&text, peer, bucket, None).ok_or_else(|| {
             Resources(format!(
                 "{file}:{}: cannot edit `inbound` safely; write `{entry}` there by hand, then try again",
                 place.line
@@ -304,16 +316,17 @@ impl Folder {
         Ok((name, file))
     }
 
-    /// The file of a rule, if it holds nothing but what this program generates, so that rewriting it loses nothing.
-    fn generated_rule(&self, name: &str, rule: &RuleChange<'_>) -> Result<PathBuf, Error> {
+    /// The place of a rule, if its file holds nothing but what this program generates, so that rewriting it loses nothing.
+    fn generated_rule(&self, name: &str, rule: &RuleChange<'_>) -> Result<Place, Error> {
         let place = self.rule(name)?;
         if place.holds_only(name, rule) {
-            return Ok(place.file);
+            return Ok(place);
         }
         let file = shown(&place.file);
         let line = place.line;
-        let setting = rule.by_hand();
-        Err(Resources(format!("{file}:{line}: rule {name} was edited by hand; set {setting} there, then try again")))
+        Err(Resources(format!(
+            "{file}:{line}: rule {name} was edited by hand; set mode: ActiveActive there, then try again"
+        )))
     }
 
     /// Checks that a Peer and its rules can be removed by deleting whole files.

@@ -103,12 +103,9 @@ pub(in crate::setup) fn merge(target: &mut Json, patch: &Json) {
     *target = fields.into();
 }
 
-/// Adds an entry for a bucket to a Peer's `inbound` list, or enables `versionDeletes` in the existing one.
-pub(in crate::setup) fn add_grant(inbound: &mut Vec<Json>, bucket: &str, version_deletes: bool) {
+/// Adds an entry for a bucket to a Peer's `inbound` list, unless it has one.
+pub(in crate::setup) fn add_grant(inbound: &mut Vec<Json>, bucket: &str) {
     if !inbound.iter().any(|entry| entry["bucket"] == bucket) {
         inbound.push(json!({"bucket": bucket}));
-    }
-    for entry in inbound.iter_mut().filter(|entry| version_deletes && entry["bucket"] == bucket) {
-        entry["versionDeletes"] = "Enabled".into();
     }
 }

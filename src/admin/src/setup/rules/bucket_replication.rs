@@ -212,7 +212,7 @@ async fn own_rules(local: &LocalSite, bucket: &str) -> Result<(Vec<StoredResourc
 }
 
 fn stem(bucket: &str, peer: &str) -> String {
-    let rule = RuleChange { existing: None, site: "", bucket, peer, active_active: false, version_deletes: false };
+    let rule = RuleChange { existing: None, site: "", bucket, peer, active_active: false };
     rule.free_name(|_| false) + "-s3"
 }
 

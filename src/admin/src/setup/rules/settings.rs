@@ -94,29 +94,20 @@ impl RuleSettings {
         if self.forward.as_deref() == Some("All") {
             local.replication().prepare_relay(&self.name).await?;
         }
-        // The default of `ordering` cannot refuse the order of a window, so a rule with one needs a second field.
-        let has_window = local.rules.borrow().declared_rule(&self.name).is_some_and(|it| it.recovery_window.is_some());
-        let order_with_window = self.ordering.as_ref().filter(|_| has_window).map(|it| (it == "None").then_some(false));
+        // In a rule, `None` means unset. `orderWithWindow` is the earlier field for the same choice, and must not contradict it.
+        let ordering = self.ordering.map(|it| if it == "None" { "PerKey".into() } else { text(it) });
         let patch = given([
-            ("orderWithWindow", order_with_window.map(Json::from)),
+            ("orderWithWindow", ordering.is_some().then_some(Json::Null)),
             ("recoveryPointObjective", self.rpo.map(text)),
             ("bandwidthLimit", self.bandwidth_limit.map(text)),
-            ("ordering", self.ordering.map(text)),
+            ("ordering", ordering),
             ("forward", self.forward.map(text)),
             ("filter", self.prefix.map(|prefix| json!({ "prefix": text(prefix) }))),
             ("replicate", self.delete_markers.map(|is_on| json!({ "deleteMarkers": switch(is_on) }))),
         ]);
         let is_only_forward = patch.get("forward").is_some_and(|it| patch == json!({ "forward": it }));
         let change = if is_only_forward { Change::Forward } else { Change::Settings };
-        let place =
-            apply(local, Kind::Rule, &self.name, change, |_| Ok(patch), |set| set.rules.get(&self.name).cloned())
-                .await?;
-        if let Some(wanted) = order_with_window {
-            local
-                .wait_until_active(|now| now.declared_rule(&self.name).is_some_and(|it| it.order_with_window == wanted))
-                .await?;
-        }
-        Ok(place)
+        apply(local, Kind::Rule, &self.name, change, |_| Ok(patch), |set| set.rules.get(&self.name).cloned()).await
     }
 }
 

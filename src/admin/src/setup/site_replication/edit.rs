@@ -6,13 +6,13 @@ use crate::setup::error::Error;
 use crate::setup::message::is_site;
 use crate::setup::resources::documents::free_name;
 use crate::setup::resources::stored::{Inventory, StoredResource, merge};
-use crate::setup::unprotected::Unprotected;
 use isthmus_rule::days::window_days;
 use isthmus_rule::resource::replication_rule::Ordering;
 use isthmus_rule::resource::shared::Switch;
 use isthmus_rule::resource::site_replication::{PEERS_MAX, PeerDirection, REMOVED_MAX, SitePeer, SiteReplicationSpec};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
+use storage_core::shared_buckets::DEFAULT_DAYS;
 
 /// Checks the parts of a request that the resource's schema does not cover.
 pub(super) fn check(request: &SiteRequest) -> Result<(), Error> {
@@ -164,14 +164,11 @@ pub(super) fn describe(spec: &SiteReplicationSpec, is_external: bool, has_extern
     let exclude = spec.buckets.exclude.join(", ");
     let matching = if include == "*" { String::new() } else { format!(" that match {include}") };
     let except = if exclude.is_empty() { exclude } else { format!(", except {exclude},") };
-    let recovery = window_days(&spec.recovery_window).map(|days| {
-        let history = window_days(&spec.history_window).map_or(days, |history| history.max(days));
-        let expiry = format!("Old versions expire after {history}d, unless versioning was asked for.");
-        format!("In all buckets{matching}{except} this site can undo overwrites and deletes for {days}d. {expiry}")
-    });
+    let recovery =
+        describe_keeping(spec).map(|keeping| format!("In all buckets{matching}{except} this site {keeping}"));
     let ordering = spec.template.ordering.as_ref().map(|ordering| {
-        let order = if *ordering == Ordering::None { "any" } else { "commit" };
-        format!("Site replication sends all buckets{matching}{except} in {order} order. For other rules, use isthmus rule set.")
+        let order = if *ordering == Ordering::CommitOrder { "commit" } else { "any" };
+        format!("This site sends all buckets{matching}{except} in {order} order, unless a bucket or a rule has its own ordering.")
     });
     if peers.is_empty() {
         let notes = Vec::from_iter(recovery.into_iter().chain(ordering));
@@ -196,38 +193,59 @@ pub(super) fn describe(spec: &SiteReplicationSpec, is_external: bool, has_extern
     );
     let advice = if is_external { "manage them with the store's own tools" } else { "add --accounts" };
     note(&spec.accounts, &shared, &format!("Users and keys are not shared; {advice}."));
-    let deletes = match recovery {
-        Some(_) => {
-            "Deletes of versions and buckets, including earlier ones, take effect at every site that has a recovery window."
-        }
-        None if is_external => "Permanent deletes of versions are not replicated; add --version-deletes.",
-        None => "Permanent deletes of versions are not replicated.",
-    };
-    note(&spec.template.replicate.version_deletes, "Permanent deletes of versions are replicated.", deletes);
     notes.extend(ordering);
     if spec.introduces() {
         notes.push("These peers may introduce further sites, which get the same access.".into());
     }
-    if let Some(recovery) = recovery {
-        notes.push(recovery);
-        return notes;
-    }
-
-    notes.extend(
-        spec.history_window
-            .iter()
-            .map(|it| format!("Old versions expire at this site after {it}, unless versioning was asked for.")),
-    );
-    let unprotected = Unprotected {
-        is_external,
-        is_unordered: spec.template.ordering.is_none(),
-        withholds_deletes: spec.template.replicate.version_deletes != Switch::Enabled,
-    };
-    let remedy = if is_external {
-        "It needs the bundled store, so add --recovery-window 30d at each bundled site."
+    if is_external {
+        notes
+            .push("An external store has no recovery window, so mistakes can be undone only at a bundled peer.".into());
     } else {
-        "To add one, run: isthmus replicate --all --recovery-window 30d"
-    };
-    notes.extend(unprotected.sentence("This site").map(|lacks| format!("WARNING  {lacks} {remedy}")));
+        notes.extend(recovery);
+    }
     notes
+}
+
+/// Says what a site with the bundled store keeps under a resource, or nothing if that has neither peers nor a window.
+fn describe_keeping(spec: &SiteReplicationSpec) -> Option<String> {
+    let chosen = window_days(&spec.recovery_window);
+    let history = window_days(&spec.history_window);
+    let has_peer = |direction: PeerDirection| spec.peers.iter().any(|peer| peer.direction == direction);
+    let is_backup = has_peer(PeerDirection::Receive) && !has_peer(PeerDirection::Both);
+
+    let (days, expiry_days) = match (chosen, history) {
+        (Some(days), _) => (days, history.unwrap_or_default().max(days)),
+        (None, _) if spec.peers.is_empty() => return None,
+        (None, None) if is_backup => {
+            return Some(format!(
+                "keeps whatever is overwritten or deleted without a time limit, or for {DEFAULT_DAYS}d if it also replicates \
+                 the bucket in both directions."
+            ));
+        }
+        (None, Some(history)) if is_backup => (history.max(DEFAULT_DAYS), history),
+        (None, _) => (DEFAULT_DAYS, history.unwrap_or(DEFAULT_DAYS)),
+    };
+    Some(format!(
+        "can undo overwrites and deletes for {days}d. Old versions expire after {expiry_days}d, unless versioning was asked for."
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resource_without_options_is_described_with_its_default_window_and_no_warning() {
+        for (direction, window, kept) in [
+            ("Both", None, "undo overwrites and deletes for 30d"),
+            ("Send", None, "undo overwrites and deletes for 30d"),
+            ("Receive", None, "without a time limit"),
+            ("Receive", Some("365d"), "undo overwrites and deletes for 365d"),
+        ] {
+            let peers = json!([{"name": "ams", "direction": direction}]);
+            let spec = parse(&json!({"siteRef": {"name": "fra"}, "peers": peers, "recoveryWindow": window})).unwrap();
+            let notes = describe(&spec, false, false).join("\n");
+            assert!(notes.contains(kept) && !notes.contains("WARNING"), "{notes}");
+        }
+    }
 }

@@ -3,8 +3,7 @@ use super::{KIND, SiteRequest};
 use crate::setup::error::Error;
 use crate::setup::resources::documents::free_name;
 use crate::setup::resources::folder::PATCHED;
-use crate::setup::resources::stored::{Inventory, RULE, StoredResource, manifest, merge, to_yaml};
-use isthmus_rule::Resources;
+use crate::setup::resources::stored::{Inventory, StoredResource, manifest, merge, to_yaml};
 use isthmus_rule::days::parse_days;
 use isthmus_rule::resource::site_replication::SiteReplicationSpec;
 use serde_json::{Value as Json, json};
@@ -38,19 +37,19 @@ pub(super) fn needs_no_peer(SiteRequest { spec, bucket, .. }: &SiteRequest) -> b
     !spec.is_empty() && spec.iter().all(|(name, it)| is_window(name) || name == "template" && is_ordering(it))
 }
 
-/// Refuses an ordering for a bucket that a written rule would go on sending in the other way. `stored` has the rules.
-pub(super) fn check_rules(request: &SiteRequest, snapshot: &Resources, stored: &Inventory) -> Result<(), Error> {
+/// Refuses an ordering for a bucket whose written rule has chosen the other one. `stored` has the rules.
+pub(super) fn check_rules(request: &SiteRequest, stored: &Inventory) -> Result<(), Error> {
     let Some(ordering) = request.spec.get("template").and_then(|it| it["ordering"].as_str()) else { return Ok(()) };
-    let follows_bucket = |name: &str| {
-        let spec = stored.find(RULE, name).map_or(&Json::Null, |rule| &rule.spec);
-        spec[FIELD].is_string() && spec["orderWithWindow"].is_null() && spec["ordering"] != "CommitOrder"
+    let wants_order = ordering == "CommitOrder";
+    let contradicts = |StoredResource { spec, .. }: &&StoredResource| {
+        let is_ordered = spec["ordering"] == "CommitOrder";
+        let is_unordered = !is_ordered && (spec["ordering"] == "PerKey" || spec["orderWithWindow"] == false);
+        spec["bucket"].as_str() == request.bucket.as_deref() && if wants_order { is_unordered } else { is_ordered }
     };
-    let own = snapshot.rules.values().filter(|it| request.bucket.as_ref() == Some(&it.bucket));
-    let mut written = own.filter(|it| !it.is_derived() && !it.is_import() && !follows_bucket(&it.name));
-    let Some(rule) = written.find(|it| it.commit_order == (ordering == "None")) else { return Ok(()) };
-    let name = &rule.name;
-    let option = if rule.commit_order { "none" } else { "commit-order" };
-    Err(Error::Conflict(format!("rule {name} has its own ordering; run: isthmus rule set {name} --ordering {option}")))
+    let Some(StoredResource { name, .. }) = stored.resources.iter().find(contradicts) else { return Ok(()) };
+    Err(Error::Conflict(format!(
+        "rule {name} has its own ordering; first run: isthmus rule set {name} --ordering auto"
+    )))
 }
 
 /// Refuses a window for a bucket that another resource would go on overriding. `after` are the windows after the request.
@@ -83,8 +82,8 @@ pub(super) fn describe(request: &SiteRequest, bucket: &str) -> Vec<String> {
     let mut notes = Vec::new();
     match request.spec.get(FIELD).map(Json::as_str) {
         Some(Some(NONE)) => notes.push(format!(
-            "Unless {bucket} is replicated, it has no recovery window at this site, so mistakes in it cannot be undone. No \
-             window orders it or replicates its permanent deletes. What a window has kept expires as planned."
+            "Until {bucket} is replicated, it has no recovery window at this site, so mistakes in it cannot be undone. \
+             What a window has kept expires as planned."
         )),
         Some(Some(days)) => notes.push(format!(
             "In bucket {bucket} this site can undo overwrites and deletes for {days}. So can the two-way peers that share \

@@ -3,8 +3,7 @@
 use super::lines::{Typed, quoted};
 use super::{ACCESS_KEY_VARIABLE, Args, S3_PORT, SECRET_KEY_VARIABLE, expand_drives};
 use anyhow::{anyhow, bail};
-use isthmus_admin::setup::Folder;
-use isthmus_admin::setup::site_replication::{Adoption, window};
+use isthmus_admin::setup::site_replication::window;
 use isthmus_config as config;
 use isthmus_rule::site_replication::recovery_window;
 use isthmus_rule::{SiteDoc, watch_directory};
@@ -48,9 +47,8 @@ pub(super) fn check_replicator(
     Ok(site.cloned())
 }
 
-/// Gives the site a recovery window, unless it has that one. Another one is never changed by starting the site. Returns
-/// whether the window is new.
-pub(super) fn ensure_window(dir: &Path, days: u32, typed: &Typed) -> anyhow::Result<bool> {
+/// Gives the site a recovery window, unless it has that one. Another one is never changed by starting the site.
+pub(super) fn ensure_window(dir: &Path, days: u32, typed: &Typed) -> anyhow::Result<()> {
     let (rules, line) = (dir.join("rules"), restart_advice(typed, "--recovery-window"));
     let snapshot = watch_directory::read(&rules, None).snapshot;
     let Some(site) = snapshot.own_site(None).ok().filter(|site| site.external.is_none()) else {
@@ -59,31 +57,16 @@ pub(super) fn ensure_window(dir: &Path, days: u32, typed: &Typed) -> anyhow::Res
     let file = rules.join("sitereplication-recovery.yaml");
     let windows = recovery_window::windows(&snapshot, &site.name);
     match windows.general.iter().filter(|it| it.include == ["*"]).map(|it| it.days).max() {
-        Some(known) if known == days => Ok(false),
+        Some(known) if known == days => Ok(()),
         None if !file.exists() => {
             isthmus_support::certificate::write(&file, &window::file(&site.name, days), 0o644)?;
-            Ok(true)
+            Ok(())
         }
         _ => bail!(
             "the site has another recovery window; change it with `isthmus replicate --all --recovery-window {days}d` \
              while it runs. {line}"
         ),
     }
-}
-
-/// Lets the rules that isthmus wrote earlier use the site's new window, and says which ones do.
-pub(super) async fn adopt_rules(dir: &Path) -> anyhow::Result<()> {
-    let folder = Folder { rules: dir.join("rules"), refs: dir.join("refs"), written: Default::default() };
-    let snapshot = watch_directory::read(&folder.rules, None).snapshot;
-    let Ok(site) = snapshot.own_site(None) else { return Ok(()) };
-    let windows = recovery_window::windows(&snapshot, &site.name);
-
-    let adoption = Adoption::read(&folder, &site.name, &|bucket| windows.recovery_days(bucket, None).is_some()).await?;
-    adoption.write(&folder).await?;
-    for note in &adoption.notes {
-        say!("{note}");
-    }
-    Ok(())
 }
 
 fn restart_advice(typed: &Typed, option: &str) -> String {

@@ -61,7 +61,6 @@ pub(super) fn prepare(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
         dir: Some(dir.into()),
         is_node: false,
         next_steps: Vec::new(),
-        has_new_window: false,
         has_new_secret: false,
     })
 }

@@ -88,7 +88,6 @@ pub(super) fn prepare(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
     let (options, shown) = (&args.cluster, dir.display());
     let token = options.read_token()?;
     let prepared = |reserved, next_steps| Prepared {
-        has_new_window: false,
         has_new_secret: false,
         config: dir.join(STORE),
         reserved,

@@ -5,43 +5,25 @@ use isthmus_support::document::{self, Node, Value, section};
 use serde_json::Value as Json;
 
 /// The YAML list item that grants access to a bucket.
-pub fn entry(bucket: &str, version_deletes: bool) -> String {
-    let deletes = if version_deletes { ", versionDeletes: Enabled" } else { "" };
-    format!("- {{bucket: {}{deletes}}}", scalar(bucket))
+pub fn entry(bucket: &str) -> String {
+    format!("- {{bucket: {}}}", scalar(bucket))
 }
 
-/// Returns the Peer manifest with an `inbound` entry for `bucket`, which replaces an entry generated earlier for that
-/// bucket. Returns `None` if the text cannot be edited safely.
-pub fn put(text: &str, peer: &str, bucket: &str, version_deletes: bool) -> Option<String> {
-    widen(text, peer, bucket, version_deletes, None)
-}
-
-/// Does the same as [`put`], and can also set the entry's `origins`. The options of an earlier entry are kept.
-pub fn widen(
-    text: &str,
-    peer: &str,
-    bucket: &str,
-    version_deletes: bool,
-    origins: Option<&[String]>,
-) -> Option<String> {
+/// Returns the Peer manifest with an `inbound` entry for `bucket`, and sets its `origins` if they are given. An entry that was
+/// generated earlier keeps its options. Returns `None` if the text cannot be edited safely.
+pub fn put(text: &str, peer: &str, bucket: &str, origins: Option<&[String]>) -> Option<String> {
     let mut sections: Vec<&str> = section::split(text).iter().map(|section| section.text).collect();
     let has_peer = |text: &&str| {
         super::has_word(text, "Peer")
             && document::parse(text).is_ok_and(|nodes| nodes.iter().any(|it| is_peer(it, peer)))
     };
     let index = sections.iter().position(has_peer)?;
-    let edited = put_in_section(sections[index], peer, bucket, version_deletes, origins)?;
+    let edited = put_in_section(sections[index], peer, bucket, origins)?;
     sections[index] = &edited;
     Some(sections.concat())
 }
 
-fn put_in_section(
-    text: &str,
-    peer: &str,
-    bucket: &str,
-    version_deletes: bool,
-    origins: Option<&[String]>,
-) -> Option<String> {
+fn put_in_section(text: &str, peer: &str, bucket: &str, origins: Option<&[String]>) -> Option<String> {
     let before = document::parse(text).ok()?;
     let index = before.iter().position(|node| is_peer(node, peer))?;
     let replicator = before[index].get("spec")?.get("replicator")?;
@@ -55,7 +37,11 @@ fn put_in_section(
     };
     let earlier =
         inbound(&mut before[index].to_json())?.iter().find(|item| is_generated(item)).cloned().unwrap_or_default();
-    let mut entry = entry(bucket, version_deletes || earlier["versionDeletes"] == "Enabled");
+    let mut entry = entry(bucket);
+    // Commands of 0.4.0 write this field, and a peer on that release reads its effect.
+    if earlier["versionDeletes"] == "Enabled" {
+        entry.insert_str(entry.len() - 1, ", versionDeletes: Enabled");
+    }
     if let Some(origins) = origins.map(Json::from).or_else(|| earlier.get("origins").cloned()) {
         entry.insert_str(entry.len() - 1, &format!(", origins: {origins}"));
     }
@@ -114,15 +100,19 @@ mod tests {
     use super::*;
 
     fn add(text: &str, peer: &str, bucket: &str) -> Option<String> {
-        put(text, peer, bucket, false)
+        put(text, peer, bucket, None)
     }
 
     #[test]
-    fn version_deletes_are_enabled_only_in_a_generated_entry() {
-        let enable = |entry: &str| put(&format!("{HEAD}    inbound:\n      {entry}\n"), "ams", "logs", true);
-        let enabled = enable("- {bucket: logs}  # ours").unwrap();
-        assert!(enabled.ends_with("inbound:\n      - {bucket: logs, versionDeletes: Enabled}  # ours\n"), "{enabled}");
-        assert_eq!(enable("- {bucket: logs, documents: Enabled}"), None);
+    fn origins_are_set_only_in_a_generated_entry_which_keeps_its_options() {
+        let origins = ["waw".to_owned()];
+        let set = |entry: &str| put(&format!("{HEAD}    inbound:\n      {entry}\n"), "ams", "logs", Some(&origins[..]));
+        let changed = set("- {bucket: logs, versionDeletes: Enabled}  # ours").unwrap();
+        assert!(
+            changed.ends_with("- {bucket: logs, versionDeletes: Enabled, origins: [\"waw\"]}  # ours\n"),
+            "{changed}"
+        );
+        assert_eq!(set("- {bucket: logs, documents: Enabled}"), None);
     }
 
     const HEAD: &str = "# mine\nkind: Peer\nmetadata: {name: ams}\nspec:\n  replicator:\n    siteID: ams   # theirs\n";

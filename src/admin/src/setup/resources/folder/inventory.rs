@@ -51,7 +51,7 @@ pub(super) fn is_generated(place: &Place, kind: &str, name: &str, spec: &serde_j
         RULE if place.is_patched() => true,
         RULE => {
             let [site, bucket, peer] = ["/siteRef/name", "/bucket", "/destinations/0/peer"].map(text);
-            let rule = RuleChange { existing: None, site, bucket, peer, active_active: false, version_deletes: false };
+            let rule = RuleChange { existing: None, site, bucket, peer, active_active: false };
             is_named(name) && name.starts_with(&rule.free_name(|_| false)) && place.holds_only(name, &rule)
         }
         _ => place.is_patched(),

@@ -16,7 +16,7 @@ fn other() -> Introduction {
 }
 
 fn new_rule<'a>(site: &'a str, bucket: &'a str, peer: &'a str, active_active: bool) -> RuleChange<'a> {
-    RuleChange { existing: None, site, bucket, peer, active_active, version_deletes: false }
+    RuleChange { existing: None, site, bucket, peer, active_active }
 }
 
 /// The documents in force in a folder with a Site.
@@ -33,8 +33,8 @@ async fn what_is_written_is_in_force_and_goes_whole() {
     folder.check().unwrap();
     assert_eq!(folder.add_peer(&other()).unwrap().len(), 2);
     assert!(folder.add_peer(&other()).unwrap_err().to_string().contains("already defines this peer"));
-    folder.put_grant("ams", "photos", false, Mode::Apply).await.unwrap();
-    folder.put_grant("ams", "a.b", false, Mode::Apply).await.unwrap();
+    folder.put_grant("ams", "photos", Mode::Apply).await.unwrap();
+    folder.put_grant("ams", "a.b", Mode::Apply).await.unwrap();
     folder.put_rule(&new_rule("fra", "photos", "ams", true), Mode::Apply).await.unwrap();
 
     let snapshot = in_force(&folder);
@@ -80,7 +80,7 @@ async fn every_legal_name_is_accepted_and_none_collides() {
         let identity = format!("spiffe://{site}.isthmus.internal/site/{site}/replicator");
         folder.add_peer(&Introduction { site: site.into(), identity, ..other() }).unwrap();
         for bucket in buckets.iter().filter(|bucket| site.ends_with('c') || **bucket == long_bucket) {
-            folder.put_grant(site, bucket, false, Mode::Apply).await.unwrap();
+            folder.put_grant(site, bucket, Mode::Apply).await.unwrap();
             folder.put_rule(&new_rule("007", bucket, site, false), Mode::Apply).await.unwrap();
             count += 1;
         }
@@ -101,16 +101,16 @@ async fn only_a_generated_rule_is_edited() {
     folder.add_peer(&other()).unwrap();
     let (name, file) = folder.put_rule(&new_rule("fra", "photos", "ams", false), Mode::Apply).await.unwrap();
     let (site, bucket, peer) = ("fra", "photos", "ams");
-    let change = RuleChange { existing: Some(&name), site, bucket, peer, active_active: true, version_deletes: true };
+    let change = RuleChange { existing: Some(&name), site, bucket, peer, active_active: true };
     let generated = std::fs::read_to_string(&file).unwrap();
     for addition in ["# ours\n", "  recoveryPointObjective: 5m\n"] {
         std::fs::write(&file, generated.clone() + addition).unwrap();
-        assert!(folder.put_rule(&change, Mode::Apply).await.unwrap_err().contains("versionDeletes: Enabled"));
+        assert!(folder.put_rule(&change, Mode::Apply).await.unwrap_err().contains("mode: ActiveActive"));
     }
-    std::fs::write(&file, generated).unwrap();
+    std::fs::write(&file, generated + super::VERSION_DELETES).unwrap();
     folder.put_rule(&change, Mode::Apply).await.unwrap();
-    let rule = &in_force(&folder).rules[&name];
-    assert!(rule.active_active && rule.replicate.version_deletes);
+    assert!(in_force(&folder).rules[&name].active_active);
+    assert!(std::fs::read_to_string(&file).unwrap().ends_with(super::VERSION_DELETES));
 }
 
 #[test]
