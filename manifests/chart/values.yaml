@@ -2,13 +2,12 @@
 site: ""
 # The SPIFFE trust domain in the site's certificates. Default: SITE.isthmus.internal.
 trustDomain: ""
-# How long the site can undo any overwrite or delete in any bucket, such as 30d. It turns versioning on, and expires what is
-# overwritten or deleted from then on. The rules that isthmus wrote earlier then use it, and replicate permanent deletes.
-# Your own ReplicationRules need `recoveryWindow: inherit`, or a window of their own. `none` removes an earlier window, and an
-# empty value leaves it as it is.
+# How long the site can undo any overwrite or delete, such as 7d. It applies to all buckets, and turns their versioning on.
+# Default: 30 days for replicated buckets, or no time limit for those that the site only receives. `none` returns to that
+# default, and an empty value leaves an earlier length as it is.
 recoveryWindow: ""
-# CommitOrder or None, for the buckets of every SiteReplication and BucketClass that has no ordering of its own. Default:
-# CommitOrder with a recovery window. To use it, also set recoveryWindow, if only to `none`.
+# None gives up commit order for every bucket and rule that has no ordering of its own. Default: commit order. To use it, also
+# set recoveryWindow, if only to `none`.
 ordering: ""
 
 image:

@@ -6,5 +6,4 @@ spec:
   bucket: orders
   mode: ActiveActive
   destinations: [{peer: b}]
-  recoveryWindow: 30d
   recoveryPointObjective: 15m

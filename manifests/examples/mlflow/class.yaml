@@ -8,7 +8,6 @@ spec:
   bucketNamePrefix: "{namespace}."
   strict: true
   quota: {perNamespace: 1Ti, perBucketDefault: 100Gi, buckets: 20}
-  recoveryWindow: 30d
   peers: [{name: ams}]
   sharedNamespaces: true
   rpo: 1m
