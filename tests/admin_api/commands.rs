@@ -141,11 +141,11 @@ async fn peers_and_rules_are_changed_without_editing_files() {
     until_has(&pair.ams.s3, "photos", "cat.jpg", true).await;
     until("the rule is verified", async || pair.output("fra", "rule verify photos").starts_with("EQUAL")).await;
     assert_contains(&fra("rule list", 0), &["photos-to-ams", "to ams"]);
-    assert_contains(&fra("replicate photos --with ams --version-deletes", 64), &["--with fra"]);
+    assert_contains(&fra("replicate photos --with ams", 64), &["--with fra"]);
     assert_contains(&fra("peer list", 0), &["CONSENT"]);
     fra("rule remove photos", 0);
     assert!(!fra("peer list", 0).contains("CONSENT"));
-    pair.run("ams", "replicate photos --with fra --version-deletes", 64);
+    pair.run("ams", "replicate photos --with fra", 64);
     assert!(!pair.path("fra", "rules/photos-to-ams.yaml").exists());
 
     harness::rewrite(&pair.path("fra", "rules/peer-ams.yaml"), "# what ams may write here", "");

@@ -22,7 +22,7 @@ async function assertOneZone({ page }) {
 await run({
   async "two sites share everything, and fra is the active one"() {
     [fra, ams] = await Promise.all(["fra", "ams"].map(async (name) => (await Visitor.of(await new Site(name).start())).logIn()));
-    const options = { all: "true", recoveryWindow: "30" };
+    const options = { all: "true" };
     const invitation = await fra.send("POST", "/sites/invite", null, { form: { site: "ams", ...options } });
     await ams.send("POST", "/sites/join", null, { form: { token: (await invitation.text()).match(/isthmus1-[^<\s]+/)[0], ...options } });
     assert.equal(await post(fra, "/buckets/create", { bucket, versioning: "true" }), 204);

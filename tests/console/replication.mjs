@@ -40,12 +40,11 @@ await run({
     await fra.inspect("sites");
     await fra.follow("New rule");
     await fra.click("Show YAML");
-    assert.match(await fra.copied("YAML"), /kind: ReplicationRule[^]*ActiveActive[^]*recoveryWindow: 30d/);
+    assert.match(await fra.copied("YAML"), /kind: ReplicationRule[^]*ActiveActive/);
+    assert.doesNotMatch(await fra.copied("YAML"), /recoveryWindow|ordering|versionDeletes/);
     assert.equal(resource(fra, /kind: ReplicationRule/), undefined);
     await fra.inspect("rule-form");
-    await fra.fill({ "Recovery window": "" });
     await fra.click("Create rule");
-    await fra.sees("photos has no explicit recovery window");
     await fra.sees("This site sends photos to ams, and receives its writes.");
     await fra.follow("Open the bucket");
     await fra.follow("cat.txt");
@@ -53,7 +52,7 @@ await run({
     assert.equal(await ams.read(bucket, "cat.txt"), "one");
   },
 
-  async "a version that is deleted at one site is shown as kept at the other"() {
+  async "a version that is deleted at one site disappears at the other"() {
     const key = "plan.txt";
     for (const text of ["good", "mistake", "worse"]) await fra.put(bucket, key, text);
     for (const [visitor, badge] of [[fra, "ams: replicated"], [ams, "fra: wrote it"]]) {
@@ -62,16 +61,13 @@ await run({
     }
     assert.doesNotMatch(await ams.page.locator("#live").innerText(), /not sent/);
     await ams.confirm("Delete version");
-    await ams.sees("fra may still have 1 version");
-    await fra.confirm("Delete version");
-    assert.equal(await fra.page.locator("#live .note").count(), 0);
+    await until("the permanent delete", async () => (await fra.read(bucket, key)) === "mistake");
+    await fra.go("/object", { bucket, key });
+    await fra.inspect("object-kept");
     await fra.click("Delete version");
-    await fra.sees("Copies at ams are kept");
+    await fra.sees("The delete also reaches ams");
     await fra.follow("Restore previous");
     await until("the restored version", async () => (await ams.read(bucket, key)) === "good");
-    await fra.confirm("Delete version");
-    await fra.sees(/ams still has 1 version[^(]*\(…\w{8}\)/);
-    await fra.inspect("object-kept");
   },
 
   async "a drill is refused until the peer allows it, and then has a report"() {
@@ -174,7 +170,7 @@ await run({
     for (const command of [["init", "-q"], ["add", "rules"]]) execFileSync("git", command, { cwd: fra.site.file(".") });
     await until("the rule's manager", async () => (await (await fra.go("/rules")).text()).includes("Managed by Git"));
     await fra.sees("Active-active");
-    await fra.sees("Delete markers");
+    await fra.sees("Accepted deletes");
     await fra.inspect("rules");
     assert.equal(await fra.control("Delete").or(fra.control("Edit")).count(), 0);
     const name = await fra.page.locator("td strong").textContent();
@@ -183,6 +179,9 @@ await run({
   },
 
   async "failed versions are retried and skipped"() {
+    const untilStatus = (visitor, text) => until(text, async () => (await (await visitor.go("/replication")).text()).includes(text));
+    fra.site.edit(resource(fra, /kind: ReplicationRule/), (text) => `${text}  ordering: PerKey\n`);
+    await untilStatus(fra, "unordered");
     await fra.go("/settings", { bucket });
     await fra.fill({ Method: ["AES256"] });
     await fra.follow("Save encryption");
@@ -192,8 +191,7 @@ await run({
     await fra.inspect("attention");
     await fra.follow("Retry", fra.row("secret.txt"));
     await fra.sees(/Retrying \d+ version/);
-    const untilStatus = (visitor, text) => until(text, async () => (await (await visitor.go("/replication")).text()).includes(text));
-    fra.site.edit(resource(fra, /kind: ReplicationRule/), (text) => `${text}  ordering: CommitOrder\n`);
+    fra.site.edit(resource(fra, /kind: ReplicationRule/), (text) => text.replace("  ordering: PerKey\n", ""));
     await untilStatus(fra, "The replica is not consistent");
     await fra.put(bucket, "blocker.txt", "ams still has no master key");
     await untilStatus(fra, "later changes wait for blocker.txt");

@@ -24,7 +24,6 @@ await run({
     const event_receivers = [{ name: "hook", webhook: { url: `http://127.0.0.1:${webhook.address().port}/` } }];
     fra = await (await Visitor.of(await (await new Site("fra").start()).restart({ event_receivers }))).logIn();
     ams = await (await Visitor.of(await new Site("ams").start())).logIn();
-    // The form proposes a recovery window, and the token carries it.
     const options = { "Replicate the whole site": true };
     await fra.go("/sites");
     await fra.click("Invite a site");
@@ -66,9 +65,11 @@ await run({
     await show(fra, "site-edit");
     assert.equal(await post(fra, "/sites/replicate", { peer: "ams", "template.bandwidthLimit": "50Mi" }), 204);
     await fra.follow("Save");
-    for (const text of ["except tmp-*, scratch", "50Mi", "30 days for all buckets"]) await fra.sees(text);
+    for (const text of ["except tmp-*, scratch", "50Mi", "The default: 30 days"]) await fra.sees(text);
     await fra.inspect("site-card");
-    await until("the history", async () => (await html(fra, "/settings", { bucket })).includes("kept for 40 days"));
+    // The history window applies only where nobody has asked for versioning.
+    assert.equal(await post(fra, "/buckets/create", { bucket: "plain" }), 204);
+    await until("the history", async () => (await html(fra, "/settings", { bucket: "plain" })).includes("kept for 40 days"));
   },
 
   async "a prefix is published, and its events are sent"() {

@@ -314,7 +314,7 @@ async fn a_live_drill_is_refused_unless_confirm_repeats_its_name() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Helm"]
-async fn the_recovery_window_of_the_chart_reaches_the_buckets_and_the_rules_that_were_there() {
+async fn the_recovery_window_of_the_chart_reaches_the_buckets() {
     let objects = chart::render("isthmus", &["recoveryWindow: 30d"]);
     let file = chart::find(&objects, "ConfigMap", "isthmus-replicator-config")["data"]["site.yaml"].as_str().unwrap();
     // The chart's own Site names endpoints inside a cluster.
@@ -322,18 +322,7 @@ async fn the_recovery_window_of_the_chart_reaches_the_buckets_and_the_rules_that
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
     let fra = &fleet.sites[0];
     fra.write("applied.yaml", &format!("{}\n---{window}", resource("Site", "fra", json!({}))));
-    let (api, _paths) = watch_api_server(fra, json!({"site_file": "applied.yaml"})).await;
-    let rule = json!({"siteRef": {"name": "fra"}, "bucket": BUCKET, "destinations": [{"peer": "ams"}]});
-    api.put("ReplicationRule", "earlier", rule.clone());
+    let _server = watch_api_server(fra, json!({"site_file": "applied.yaml"})).await;
     fra.start().await;
     fra.until_prints(&format!("bucket restore {BUCKET}"), &["can be restored to any time since"]).await;
-    let window_of_rule = || api.get("ReplicationRule", "earlier")["spec"]["recoveryWindow"].take();
-    until("the rule uses the window", fra, async || window_of_rule() == "inherit").await;
-
-    // A window that is not new leaves the operator's choice alone.
-    fra.kill().await;
-    api.put("ReplicationRule", "earlier", rule);
-    fra.start().await;
-    fra.until_prints("status", &["unordered"]).await;
-    assert!(window_of_rule().is_null());
 }

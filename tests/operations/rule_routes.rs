@@ -19,8 +19,9 @@ async fn only_a_rule_without_a_manager_is_changed_at_an_api_server() {
     let (api, _) = watch_api_server(fra, json!({})).await;
     tokio::join!(ams.start(), fra.start());
     let (socket, name) = (fra.socket(), format!("{BUCKET}-to-ams"));
-    let post = async |version_deletes, dry_run| -> RuleOutcome {
-        let request = RuleRequest { bucket: BUCKET.into(), peer: "ams".into(), both: false, version_deletes, dry_run };
+    let post = async |both, dry_run| -> RuleOutcome {
+        let request =
+            RuleRequest { bucket: BUCKET.into(), peer: "ams".into(), both, dry_run, ..RuleRequest::default() };
         socket::post(&socket, "/rules", &request).await.unwrap()
     };
     let path = format!("/rules?name={name}");
@@ -37,6 +38,12 @@ async fn only_a_rule_without_a_manager_is_changed_at_an_api_server() {
 
     assert!(post(false, true).await.yaml.contains(&name) && api.get(RULE, &name).is_null());
     assert!(post(false, false).await.applied);
+    // The requests below must change the rule's mode.
+    cluster.merge(RULE, &name, &json!({"spec": {"mode": "OneWay"}})).await.unwrap();
+    let state = format!("/replicate?bucket={BUCKET}&peer=ams");
+    let is_one_way =
+        async || socket::get::<Json>(&socket, &state).await.unwrap()["here"]["rules"][0]["active_active"] == false;
+    crate::wait::until("the rule is one-way", is_one_way).await;
     let spec = api.get(RULE, &name)["spec"].take();
     let wrote = |manager: &str, field: &str| json!({"manager": manager, "fieldsV1": {field: {}}});
     let helm = json!({"app.kubernetes.io/managed-by": "Helm"});
@@ -52,7 +59,7 @@ async fn only_a_rule_without_a_manager_is_changed_at_an_api_server() {
         assert_eq!(manager_with(metadata).await.as_deref(), Some(manager));
         let outcome = post(true, false).await;
         assert_eq!((outcome.applied, outcome.managed_by.as_deref()), (false, Some(manager)));
-        assert!(outcome.yaml.contains("versionDeletes: Enabled"), "{outcome:?}");
+        assert!(outcome.yaml.contains("mode: ActiveActive"), "{outcome:?}");
         assert!(format!("{:?}", delete().await).contains(&format!("managed by {manager}")));
         assert_eq!(api.get(RULE, &name)["spec"], spec);
     }

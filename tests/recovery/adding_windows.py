@@ -160,7 +160,7 @@ def start_copy(source: Path, names: list[str], target: Path, clock: Clock) -> li
 
 
 def add_windows(site: Site) -> str:
-    """Runs the README's command, and gives some buckets windows of their own. Returns the output."""
+    """Gives the site a window, and some buckets windows of their own. Returns the output."""
     window = f"--recovery-window {choose.choice([7, 30, 45])}d"
     output = site.run(f"replicate --all {window}")
     own = ["--recovery-window 1d", "--recovery-window 90d", "--recovery-window none", "--history-window forever"]
@@ -169,7 +169,9 @@ def add_windows(site: Site) -> str:
         if bucket not in protected:
             output += site.run(f"replicate {bucket} {window}")
         if choose.random() < 0.3:
-            output += site.run(f"replicate {bucket} {choose.choice(own)}")
+            option = choose.choice(own)
+            # A replicated bucket refuses `none`.
+            output += site.run(f"replicate {bucket} {option}", check=not option.endswith("none"))
     print(f"At {site.name}:\n{output}")
     return output
 
@@ -200,15 +202,10 @@ def announced(output: str, bucket: str) -> int:
     return sum(map(int, re.findall(r"(\d+) old versions? \(\S+\) will (?:be deleted|expire)", "".join(lines[-1:]))))
 
 
-def check(
-    site: Site, output: str, outputs: list[str], lost: set[tuple[str, str, str]], at_peers: list[Contents]
-) -> None:
+def check(site: Site, outputs: list[str], lost: set[tuple[str, str, str]]) -> None:
     """`lost` are the versions that only the site with the window has lost. A peer can set a bucket's window too."""
     for bucket in {bucket for bucket, _, _ in lost}:
         versions = {it for it in lost if it[0] == bucket}
-        if re.search(rf"(?m)^(Deletes of versions|BUCKET  {re.escape(bucket)}: Permanent).*including earlier", output):
-            peers = [peer for peer in at_peers if any(it[0] == bucket for it in peer)]
-            versions = {it for it in versions if all(it in peer for peer in peers)}
         most = max(announced(it, bucket) for it in outputs)
         assert len(versions) <= most, f"{site.name} has lost {sorted(versions)}"
 
@@ -232,9 +229,9 @@ def main(root: Path) -> None:
 
     def has_kept_all() -> None:
         has_scanned()
-        for site, control, had, output in zip(sites, controls, before, outputs, strict=True):
+        for site, control, had in zip(sites, controls, before, strict=True):
             has, anyway = listed(site), had.keys() - listed(control)
-            check(site, output, outputs, had.keys() - has - anyway, [other for other in before if other is not had])
+            check(site, outputs, had.keys() - has - anyway)
 
     for days in (0, 10, 25, 25):
         clock.elapse(days * DAY)

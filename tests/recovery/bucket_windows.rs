@@ -1,6 +1,5 @@
 //! The recovery windows of rules and of named buckets, and the ways in which a set-up gets a window.
 use super::window::{until_kept, until_keys, with_windows};
-use crate::harness;
 use crate::harness::mesh::Sites;
 use crate::harness::{Layout, Site};
 use crate::site_replication::membership::assert_says;
@@ -57,41 +56,25 @@ async fn the_window_of_a_rule_gives_order_deletes_and_undo_and_outlives_its_peer
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_window_applies_to_earlier_rules_and_names_those_that_it_leaves() {
+async fn a_rule_follows_its_site_unless_it_gives_up_the_order() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();
-    for (bucket, direction) in [("both", "with"), ("one-way", "to"), ("chosen", "to"), ("edited", "to")] {
+    let buckets = [("both", "with"), ("one-way", "to"), ("chosen", "to"), ("edited", "to")];
+    for (bucket, direction) in buckets {
         fra.create_bucket(bucket).await;
-        let lacks = "has no explicit recovery window: replicas are unordered, permanent deletes stay";
-        assert_says(&fra.run(&format!("replicate {bucket} --{direction} ams"), 0).await, &[lacks]);
+        fra.run(&format!("replicate {bucket} --{direction} ams"), 0).await;
     }
     fra.run("rule set chosen-to-ams --ordering none", 0).await;
-    fra.edit("rules/edited-to-ams.yaml", "spec:", "# Ours.\nspec:");
-
-    let said = fra.run("replicate --all --recovery-window 30d", 0).await;
-    assert_says(&said, &["Rule both-to-ams uses the window", "Rule one-way-to-ams uses the window"]);
-    assert_says(&said, &["chosen-to-ams does not use the window, because it has ordering: None", "managed by hand"]);
-    ams.stop().await;
-    let first_start = harness::spawn(&ams.dir, &["serve", ".", "--recovery-window", "30d"]);
-    first_start.until_logged("Rule both-to-fra uses the window").await;
-    first_start.kill().await;
-    ams.start().await;
-
-    for bucket in ["edited", "chosen", "both", "one-way"] {
-        write_and_purge(fra, ams, bucket, "key").await;
-    }
-    until_keys(ams, "one-way", &[]).await;
-    until_keys(ams, "both", &[]).await;
-    write_and_purge(ams, fra, "both", "back").await;
-    until_keys(fra, "both", &[]).await;
+    fra.edit("rules/edited-to-ams.yaml", "spec:\n", "spec:\n  orderWithWindow: false\n");
     fra.until_prints("status", &["HEALTHY", "both, one-way at ams: consistent", "chosen, edited at ams: unordered"])
         .await;
-    assert!(ams.has("chosen", "key").await && ams.has("edited", "key").await);
 
-    fra.run("rule set both-to-ams --ordering none", 0).await;
-    fra.until_prints("status", &["both, chosen, edited at ams: unordered"]).await;
-    write_and_purge(fra, ams, "both", "unordered").await;
-    until_keys(ams, "both", &[]).await;
+    for (bucket, _) in buckets {
+        write_and_purge(fra, ams, bucket, "key").await;
+        until_keys(ams, bucket, &[]).await;
+    }
+    write_and_purge(ams, fra, "both", "back").await;
+    until_keys(fra, "both", &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -113,7 +96,7 @@ async fn the_settings_of_a_named_bucket_win_over_those_of_the_site() {
         ("--recovery-window auto", "30 days", of_site, "30", of_window),
         ("--history-window 7d", "30 days", of_site, "7", of_rule),
         ("--history-window forever", "30 days", of_site, "none", own),
-        ("--history-window auto --recovery-window none", "30 days", of_site, "none", "versioning, which was asked for"),
+        ("--history-window auto", "30 days", of_site, "none", "versioning, which was asked for"),
     ] {
         fra.run(&format!("replicate scratch {options}"), 0).await;
         let shown =
@@ -123,19 +106,7 @@ async fn the_settings_of_a_named_bucket_win_over_those_of_the_site() {
     }
     fra.run("replicate --all --history-window forever", 64).await;
     fra.run("replicate scratch --with ams --recovery-window none", 64).await;
-
-    // The peer stops sending permanent deletes to that one bucket, and neither site takes that for a fault.
-    fra.until_in_sync().await;
-    ams.until_in_sync().await;
-    for bucket in ["scratch", "other"] {
-        write_and_purge(ams, fra, bucket, "key").await;
-        ams.put(bucket, "later").await;
-    }
-    until_keys(fra, "other", &["later"]).await;
-    until_keys(fra, "scratch", &["key", "later"]).await;
-    for site in [fra, ams] {
-        site.until_succeeds("status").await;
-    }
+    fra.run("replicate scratch --recovery-window none", 64).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -182,23 +153,17 @@ async fn the_advice_of_a_single_bucket_works_when_pasted_and_a_dry_run_shows_its
     tokio::join!(fra.put("photos", "key"), fra.put("photos", "key"));
 
     let planned = fra.run("replicate photos --with ams --recovery-window 30d --dry-run", 0).await;
-    assert_says(
-        &planned,
-        &["ordering: CommitOrder", "versionDeletes: Enabled", "recoveryWindow: 30d", "Versioning was asked for"],
-    );
+    assert_says(&planned, &["recoveryWindow: 30d", "Versioning was asked for"]);
     let planned = fra.run("replicate photos --with ams --history-window 9d --dry-run", 0).await;
     assert_says(&planned, &["kind: ReplicationRule", "0 old versions are past the window"]);
     assert_says(&fra.run("bucket show photos", 0).await, &["history days     none", "recovery window  none"]);
     assert!(!ams.has_bucket("photos").await);
 
-    let plain = fra.run("replicate photos --with ams", 0).await;
+    fra.run("replicate photos --with ams", 0).await;
     let advice = fra.run("replicate photos --with ams --history-window 9d", 0).await;
     let at_peer = paste(ams, &advice, "run there: ").await;
     assert!(!at_peer.contains("run there"), "{at_peer}");
     assert_says(&ams.run("bucket show photos", 0).await, &["history days     9"]);
 
-    let command = plain.split_once("To add one, run: isthmus ").expect(&plain).1;
-    let refusal = fra.run(command.lines().next().unwrap(), 64).await;
-    assert_says(&paste(ams, &refusal, "").await, &["REPLICATED", "Permanent deletes of versions are replicated"]);
     fra.until_prints("status", &["HEALTHY", "photos at ams: consistent"]).await;
 }

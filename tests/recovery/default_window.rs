@@ -41,9 +41,8 @@ async fn a_written_rule_gives_both_sites_a_window_that_outlives_it() {
     until_keys(fra, "photos", &["cat"]).await;
 
     // Only the window of the bucket that is no longer replicated can be ended.
-    for site in [fra, ams] {
-        site.run("replicate photos --recovery-window none", 0).await;
-    }
+    fra.run("replicate photos --recovery-window none", 0).await;
+    ams.run("replicate photos --recovery-window none", 64).await;
     until_kept(fra, "photos", (None, 3)).await;
     assert_says(&ams.run("bucket show photos", 0).await, &["no time limit"]);
     ams.run("replicate photos --recovery-window 90d", 0).await;

@@ -3,7 +3,7 @@
 fra has three nodes, and ams a separate store and replicator. In every combination of releases, both sites must
 replicate objects, buckets and users, and answer the commands that involve the other one. The processes restart with the
 command lines of the previous release's systemd unit and manifests. Two other sites then do the same for the
-read-only copies of users. KEEP=1 leaves the directory of a failed run.
+read-only copies of users, and two more set up buckets with each other. KEEP=1 leaves the directory of a failed run.
 """
 
 import itertools
@@ -283,9 +283,36 @@ def check_copied_users(previous: Path, current: Path, root: Path) -> None:
     print("passed: the copies go with takeUsers", flush=True)
 
 
+def check_set_up(previous: Path, current: Path, root: Path) -> None:
+    """Each site sets up a bucket with the other: a new one, and one that both have, which takes a command at each."""
+    fra, ams = Process(root / "fra", previous), Process(root / "ams", current)
+    for site in (fra, ams):
+        site.create()
+        site.wait_for_s3()
+    invitation = fra.succeeds("peer invite ams")
+    ams.run(f"peer join {re.findall(r'isthmus1-[^ ]+', invitation)[0]}")
+
+    cases = itertools.product([(fra, ams), (ams, fra)], ["", "--recovery-window 30d"], [False, True])
+    for number, ((first, second), options, is_at_both) in enumerate(cases):
+        bucket = f"set-up-{number}"
+        first.succeeds(f"bucket add {bucket}")
+        if is_at_both:
+            second.succeeds(f"bucket add {bucket}")
+            first.run(f"replicate {bucket} --with {second.name} {options}", check=False)
+            second.run(f"replicate {bucket} --with {first.name} {options}")
+        else:
+            first.run(f"replicate {bucket} --with {second.name} {options}")
+
+        for writer, reader in ((first, second), (second, first)):
+            target = f"/{bucket}/{writer.name}"
+            writer.s3.call("PUT", target, b"hello")
+            until(f"{target} at {reader.name}", lambda: reader.s3.call("GET", target))  # noqa: B023
+    print("passed: setting up buckets with a previous peer, in both roles", flush=True)
+
+
 if __name__ == "__main__":
     if len(sys.argv) != 3:
         sys.exit(__doc__)
-    for scenario in (main, check_copied_users):
+    for scenario in (main, check_copied_users, check_set_up):
         with workspace() as directory:
             scenario(Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve(), directory)

@@ -14,7 +14,7 @@ pub(super) async fn start(root: &Path, name: &str, options: &str) -> Site {
 
 /// Joins `fra` and `ams` as the README does, and waits until both have the object `photos/cat`.
 pub(super) async fn join(root: &Path) {
-    let invitation = said(root, "peer invite ams --all --recovery-window 30d -s fra", 0);
+    let invitation = said(root, "peer invite ams --all -s fra", 0);
     said(root, last_command(&invitation), 0);
     fs::write(root.join("cat"), "meow").unwrap();
     said(root, "bucket add photos -s fra", 0);

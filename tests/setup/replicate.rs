@@ -29,7 +29,7 @@ async fn an_existing_bucket_is_shared_only_after_a_command_at_each_site() {
         assert!(!is_versioned(&fra, bucket).await && !is_versioned(&ams, bucket).await);
         assert_contains(&pair.output("fra", "status"), &["CONSENT", second]);
 
-        assert_contains(&pair.run("ams", second, 0), &[verdict, "not replicated; add --recovery-window 30d"]);
+        assert_contains(&pair.run("ams", second, 0), &[verdict]);
         assert!(has(&ams, bucket, "of-fra").await, "it had arrived when the command ended");
         assert_eq!(has(&fra, bucket, "of-ams").await, flag == "--with");
         assert!(!pair.output("fra", "status").contains("CONSENT"), "a consent is used once");
@@ -88,8 +88,6 @@ async fn widening_needs_the_peer_and_narrowing_says_what_stays() {
     }
     assert_contains(&pair.run("fra", "replicate photos --to ams", 0), &["REPLICATED", "reverse direction stays"]);
 
-    let refusal = pair.run("ams", "replicate photos --with fra --version-deletes", 64);
-    assert_contains(&pair.run("fra", last_command(&refusal), 0), &["Permanent deletes of versions are replicated."]);
     for (key, from, to) in [("a", &fra, &ams), ("b", &ams, &fra)] {
         let id = put(from, "photos", key).await;
         until_has(to, "photos", key, true).await;
@@ -97,7 +95,7 @@ async fn widening_needs_the_peer_and_narrowing_says_what_stays() {
         until_has(to, "photos", key, false).await;
     }
 
-    let prefix = ("rules/peer-fra.yaml", "{bucket: photos,", "{bucket: photos, prefix: a/,");
+    let prefix = ("rules/peer-fra.yaml", "{bucket: photos}", "{bucket: photos, prefix: a/}");
     pair.edit("ams", prefix, "photos/a/*").await;
     let partial = pair.run("fra", "replicate photos --to ams", 1);
     assert!(partial.starts_with("PARTIAL") && partial.contains("at ams, the inbound entry"), "{partial}");
@@ -106,6 +104,42 @@ async fn widening_needs_the_peer_and_narrowing_says_what_stays() {
     pair.edit("ams", suspend, "currently suspended").await;
     create(&fra, "later", "first").await;
     assert_contains(&pair.run("fra", "replicate later --to ams", 64), &["Peer fra is suspended at ams"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn safety_needs_no_option_and_cannot_be_turned_off() {
+    let pair = Pair::start().await;
+    create(&pair.fra.s3, "photos", "first").await;
+    let said = pair.run("fra", "replicate photos --with ams", 0);
+    assert!(said.contains("REPLICATED") && !said.contains("WARNING") && !said.contains("-window"), "{said}");
+    for (site, peer) in [("fra", "ams"), ("ams", "fra")] {
+        for file in [format!("rules/photos-to-{peer}.yaml"), format!("rules/peer-{peer}.yaml")] {
+            let text = fs::read_to_string(pair.path(site, &file)).unwrap();
+            assert!(["versionDeletes", "ordering", "recoveryWindow"].iter().all(|it| !text.contains(it)), "{text}");
+        }
+    }
+
+    let before = pair.manifests();
+    assert!(pair.run("fra", "replicate photos --with ams --version-deletes", 0).starts_with("REPLICATED"));
+    for (options, reason) in [
+        ("--all --with ams --no-version-deletes", "can no longer stay at one site"),
+        ("--all --recovery-window none", "use --recovery-window auto"),
+        ("photos --recovery-window none", "bucket photos is replicated"),
+        ("photos --with ams --recovery-window none", "needs a recovery window"),
+    ] {
+        assert_contains(&pair.run("fra", &format!("replicate {options}"), 64), &[reason]);
+    }
+    assert_eq!(pair.manifests(), before);
+
+    for (length, shown) in [("7d", "7 days"), ("auto", "30 days")] {
+        pair.run("fra", &format!("replicate --all --recovery-window {length}"), 0);
+        until(shown, async || pair.output("fra", "status").contains(&format!("photos: {shown}"))).await;
+    }
+    for (ordering, state) in [("none", "photos at ams: unordered"), ("auto", "photos at ams: consistent")] {
+        pair.run("fra", &format!("rule set photos-to-ams --ordering {ordering}"), 0);
+        until(state, async || pair.output("fra", "status").contains(state)).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

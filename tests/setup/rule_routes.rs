@@ -41,7 +41,7 @@ async fn a_rule_is_previewed_created_and_removed() {
     let (fra, ams) = (pair.fra.s3.clone(), pair.ams.s3.clone());
     create(&fra, "photos", "a").await;
     let before = pair.manifests();
-    let both = RuleRequest { both: true, version_deletes: true, ..request("photos") };
+    let both = RuleRequest { both: true, ..request("photos") };
     let preview = post(&pair, &RuleRequest { dry_run: true, ..both.clone() }).await.unwrap();
     assert_contains(&preview.yaml, &["photos-to-ams", "ActiveActive", "kind: Peer", "- bucket: photos"]);
     assert_eq!((preview.applied, &preview.managed_by, pair.manifests()), (false, &None, before));
@@ -98,8 +98,8 @@ async fn files_in_git_are_not_changed_at_either_site() {
 
     let before = pair.manifests();
     assert_contains(&delete(&pair, "logs-to-ams").await.unwrap_err(), &["managed by Git"]);
-    let wider = post(&pair, &RuleRequest { version_deletes: true, ..request("logs") }).await.unwrap();
-    assert_contains(&wider.yaml, &["versionDeletes: Enabled"]);
+    let wider = post(&pair, &RuleRequest { both: true, ..request("logs") }).await.unwrap();
+    assert_contains(&wider.yaml, &["mode: ActiveActive"]);
     let both = RuleRequest { both: true, ..request("photos") };
     let to_commit = post(&pair, &both).await.unwrap();
     for outcome in [&wider, &to_commit] {

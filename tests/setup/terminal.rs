@@ -18,7 +18,7 @@ async fn start(root: &Path, name: &str) -> Site {
 /// Joins two sites by pasting the printed command, and waits until both have `photos/cat` and `scratch/cat`.
 async fn two_sites(root: &Path) -> (Site, Site) {
     let sites = tokio::join!(start(root, "fra"), start(root, "ams"));
-    let invitation = said(root, "peer invite ams --all --recovery-window 30d --site fra", 0);
+    let invitation = said(root, "peer invite ams --all --site fra", 0);
     said(root, last_command(&invitation), 0);
     fs::write(root.join("cat"), "meow").unwrap();
     for bucket in ["photos", "scratch"] {
@@ -137,7 +137,7 @@ async fn neither_a_restore_nor_a_switch_waits_for_a_bucket_in_conflict() {
         said(root, &format!("bucket add photos --site {site}"), 0);
         said(root, &format!("bucket set photos --tags at={site} --site {site}"), 0);
     }
-    let invitation = said(root, "peer invite ams --all --recovery-window 30d --site fra", 0);
+    let invitation = said(root, "peer invite ams --all --site fra", 0);
     said(root, last_command(&invitation), 1);
     until_prints(root, "status --site fra", "in conflict with ams").await;
     until_prints(root, "bucket restore photos --site fra", "can be restored").await;
@@ -164,6 +164,7 @@ async fn one_command_excludes_a_bucket_which_keeps_its_window_and_delays_no_swit
     for site in ["fra", "ams"] {
         said(root, &format!("failover allow --confirm-start --site {site}"), 0);
     }
+    said(root, "replicate --all --recovery-window 30d --site fra", 0);
     said(root, "replicate scratch --exclude scratch --site fra", 64);
     let excluded = said(root, "replicate --all --exclude scratch --site fra", 0);
     assert_contains(&excluded, &["excludes scratch", "keeps its recovery window of 30d"]);

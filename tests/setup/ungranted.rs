@@ -209,7 +209,8 @@ fn bucket_questions(bucket: &str) -> Vec<Question> {
     let terms = ReplicationTerms { send: true, receive: true, version_deletes: true, copy: Copyable::ALL.into() };
     let (texts, digests) = ([(Copyable::Tags, "a=b".into())].into(), [("tags".into(), "x".into())].into());
     let proposal = Proposal { terms, settings: BucketSettings { texts, digests, ..BucketSettings::default() } };
-    let mut all = vec![Question::Describe { bucket: bucket.into() }];
+    let describe = |ignores_version_deletes| Question::Describe { bucket: bucket.into(), ignores_version_deletes };
+    let mut all = Vec::from([false, true].map(describe));
     all.push(Question::Manager { bucket: bucket.into(), terms: proposal.terms.clone() });
     for proposal in [Proposal::default(), proposal] {
         all.push(Question::Offer { bucket: bucket.into(), object_lock: false, proposal: proposal.clone() });

@@ -22,17 +22,17 @@ async fn until_states([from, to]: [&Site; 2], expected: &[(&str, &str)]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_window_selects_commit_order_unless_a_resource_or_a_command_says_otherwise() {
+async fn replicas_have_commit_order_unless_a_resource_or_a_command_says_otherwise() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();
     let buckets = json!({"include": ["a-*"]});
-    fra.share(&["ams"], json!({"buckets": buckets, "recoveryWindow": "7d"}));
-    ams.share(&["fra"], json!({"buckets": buckets, "recoveryWindow": "7d", "template": {"ordering": "None"}}));
-    fra.write_class(&["ams"], json!({"recoveryWindow": "7d", "ordering": "None"}));
+    fra.share(&["ams"], json!({"buckets": buckets}));
+    ams.share(&["fra"], json!({"buckets": buckets, "template": {"ordering": "None"}}));
+    fra.write_class(&["ams"], json!({"ordering": "None"}));
     ams.write_class(&["fra"], json!({"ordering": "CommitOrder"}));
     fra.team("team-ml").bucket("runs", json!({}));
     tokio::join!(fra.create_bucket("a-1"), fra.create_bucket("a-2"), fra.create_bucket("single"));
-    fra.run("replicate single --with ams --recovery-window 5d --ordering none", 0).await;
+    fra.run("replicate single --with ams --ordering none", 0).await;
     let (yes, no) = ("Consistent", "Unordered");
     until_states([fra, ams], &[("a-1", yes), ("a-2", yes), ("single", no), ("team-ml-runs", no)]).await;
     until_states([ams, fra], &[("a-1", no), ("a-2", no), ("single", yes), ("team-ml-runs", yes)]).await;
@@ -44,8 +44,11 @@ async fn a_window_selects_commit_order_unless_a_resource_or_a_command_says_other
     let remedy = "replicate a-1 --ordering commit-order";
     ams.until_prints("status", &["REPLICA  a-1, a-2 at fra: unordered", remedy]).await;
     ams.run(remedy, 0).await;
+    // The bucket's choice applies to its written rule, unless that has its own.
+    ams.run("rule set single-to-fra --ordering commit-order", 0).await;
     let refusal = ams.run("replicate single --ordering none", 64).await;
     ams.run(refusal.split_once("run: isthmus ").expect(&refusal).1.trim(), 0).await;
+    ams.run("replicate single --ordering none", 0).await;
     until_states([ams, fra], &[("a-1", yes), ("a-2", no), ("single", no), ("team-ml-runs", yes)]).await;
     ams.run("replicate a-1 --ordering auto", 0).await;
     ams.until_prints("status", &["REPLICA  single, a-1, a-2 at fra: unordered"]).await;
@@ -56,8 +59,8 @@ async fn a_window_selects_commit_order_unless_a_resource_or_a_command_says_other
 async fn a_blocker_is_named_and_skipped_and_the_survivor_remembers_each_state() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();
-    fra.share(&["ams"], json!({"recoveryWindow": "7d", "template": {"bandwidthLimit": "64Ki"}}));
-    ams.share(&["fra"], json!({"recoveryWindow": "7d"}));
+    fra.share(&["ams"], json!({"template": {"bandwidthLimit": "64Ki"}}));
+    ams.share(&["fra"], json!({}));
     tokio::join!(fra.create_bucket("other"), fra.create_bucket("table"));
     until_states([fra, ams], &[("other", "Consistent"), ("table", "Consistent")]).await;
     fra.run("rule skip table", 1).await;
@@ -86,8 +89,8 @@ async fn the_survivor_knows_of_a_commit_that_overtook_its_data_just_before_the_l
     for command in ["rule skip table --key data", "replicate table --ordering none"] {
         let sites = Sites::start(2).await;
         let [fra, ams] = sites.first();
-        fra.share(&["ams"], json!({"recoveryWindow": "7d", "template": {"bandwidthLimit": "64Ki"}}));
-        ams.share(&["fra"], json!({"recoveryWindow": "7d"}));
+        fra.share(&["ams"], json!({"template": {"bandwidthLimit": "64Ki"}}));
+        ams.share(&["fra"], json!({}));
         fra.create_bucket("table").await;
         until_states([fra, ams], &[("table", "Consistent")]).await;
         fra.s3.put_object().bucket("table").key("data").body(vec![7; 20 << 20].into()).send().await.unwrap();
@@ -102,7 +105,7 @@ async fn the_survivor_knows_of_a_commit_that_overtook_its_data_just_before_the_l
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Helm"]
-async fn the_charts_ordering_overrides_what_its_window_selects() {
+async fn the_charts_ordering_overrides_the_default() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();
     for (site, peer, values) in [

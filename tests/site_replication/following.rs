@@ -147,9 +147,8 @@ async fn a_member_that_cannot_connect_back_or_accepts_less_is_not_ready() {
     fra.until_prints("status", &["DEGRADED", "ams cannot connect to this site"]).await;
     sites.heal();
     fra.until_succeeds("status").await;
-    fra.share(&["ams"], json!({"template": {"replicate": {"versionDeletes": "Enabled"}}}));
     ams.share(&["fra"], json!({"settings": "Disabled"}));
-    fra.until_prints("status", &["DEGRADED", "does not allow settings or versionDeletes"]).await;
+    fra.until_prints("status", &["DEGRADED", "does not allow settings"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

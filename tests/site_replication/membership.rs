@@ -53,7 +53,10 @@ async fn one_command_at_each_site_completes_a_mesh_and_leaving_ends_it() {
     assert_eq!(text_of(fra, GROUP_FILE), "");
 
     let waiting = fra.run(command, 1).await;
-    assert_says(&waiting, &["WAITING  ams", "WAITING  waw", "WARNING", "Users and keys are shared"]);
+    assert_says(
+        &waiting,
+        &["WAITING  ams", "WAITING  waw", "undo overwrites and deletes", "Users and keys are shared"],
+    );
     assert!(!fra.has_bucket("team-a").await, "ams has not agreed");
     for site in [ams, waw] {
         assert_says(&site.run(&command_in(&waiting), 0).await, &["REPLICATED  fra"]);
@@ -190,9 +193,8 @@ async fn an_archive_gets_only_what_both_sites_enable() {
     assert_says(&fra.run("bucket show media", 0).await, &["history days     30"]);
     assert_says(&fra.run("replicate --all --with ams", 64).await, &["another direction"]);
 
-    let wider = "replicate --all --to ams --settings --accounts --version-deletes --history-window 7d --no-wait";
+    let wider = "replicate --all --to ams --settings --accounts --history-window 7d --no-wait";
     let started = fra.run(wider, 0).await;
-    fra.until_prints("status", &["does not allow versionDeletes"]).await;
     ams.run(&command_in(&started), 0).await;
     assert_eq!(shared().await, [true, true]);
     fra.until_prints("bucket show media", &["history days     7\n"]).await;
@@ -227,7 +229,7 @@ async fn a_bucket_is_relayed_between_peers_that_are_not_connected() {
         ams.until_has("once", "from-waw").await;
     };
     let first_step = async |bucket: &str| {
-        assert_says(&fra.run(&format!("replicate {bucket} --with ams"), 0).await, &["WARNING", "--recovery-window"]);
+        fra.run(&format!("replicate {bucket} --with ams"), 0).await;
         ams.put(bucket, "from-ams").await;
     };
     let with_two_commands = async |bucket: &str, option: &str| {

@@ -69,7 +69,7 @@ impl Pair {
         for site in [&self.fra, &self.ams] {
             site.until_status("the peer", |site| site.peers.iter().any(|peer| peer.is_up)).await;
         }
-        self.fra.run(&format!("replicate {bucket} --with ams --version-deletes"), 0).await;
+        self.fra.run(&format!("replicate {bucket} --with ams"), 0).await;
         assert_eq!(get(&self.ams.s3, &bucket, "existing").await.as_deref(), Some("old"));
         bucket
     }

@@ -154,7 +154,7 @@ async fn a_new_site_replaces_a_destroyed_one() {
     assert_stays_out(&reader, "fra").await;
     reader.finish().await;
     reader.assert_printed("To replace a lost fra, create the new site with --new-store");
-    assert!(reader.output.contains(" --all --recovery-window 30d --read-from-peers"), "{}", reader.output);
+    assert!(reader.output.contains(" --all --read-from-peers"), "{}", reader.output);
     reader.shell("grep -r 'readFromPeers: Enabled' fra/rules && grep -r 'confirmStart: Enabled' fra/rules", 0).await;
     reader.kill("ams");
     endpoint.assert_serves(&["cat.jpg", "owl.jpg"]).await;
@@ -165,7 +165,7 @@ async fn leave_only_archive(reader: &mut Reader) {
     reader.run("isthmus serve vault").await;
     reader.run("isthmus peer invite vault --site fra").await;
     reader.run("isthmus peer join isthmus1-... --site vault").await;
-    reader.run("isthmus replicate --all --to vault --recovery-window 30d --no-wait --site fra").await;
+    reader.run("isthmus replicate --all --to vault --no-wait --site fra").await;
     reader.run("isthmus replicate --all --from fra --recovery-window 365d --site vault").await;
     reader.until("isthmus object list photos --site vault", "cat.jpg").await;
     reader.run("isthmus backup fra-backup --site fra").await;

@@ -25,8 +25,8 @@ impl Endpoint {
         Endpoint::beside_fra(reader).await
     }
 
-    /// Adds `ams` to a running `fra` as the README and the guides do: with a recovery window, a failover group with
-    /// confirmed starts, and a load balancer. Afterwards `fra` is active, and both sites have `photos/cat.jpg`.
+    /// Adds `ams` to a running `fra` as the README and the guides do: with a failover group, confirmed
+    /// starts and a load balancer. Afterwards `fra` is active, and both sites have `photos/cat.jpg`.
     pub async fn beside_fra(reader: &mut Reader) -> Endpoint {
         reader.run("isthmus serve ams").await;
         reader.open("README.md", "Try it");

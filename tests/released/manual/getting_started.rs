@@ -28,7 +28,7 @@ async fn the_readme_makes_an_existing_bucket_at_minio_recoverable() {
     reader.fill_in("ACCESS_KEY=...", &format!("ACCESS_KEY={}", minio.endpoint.secret_key));
     reader.open("README.md", "If you run MinIO");
     reader.finish().await;
-    reader.assert_printed("isthmus replicate --all --with fra --recovery-window 30d");
+    reader.assert_printed("isthmus replicate --all --with fra");
     reader.until_recoverable(&["ams"]).await;
     let version = put(&application, "photos", "new", "good").await;
     reader.until("isthmus object list photos --site ams", "new\nold").await;
