@@ -11,7 +11,7 @@ from pathlib import Path
 import boto3
 
 from harness.expect import expect, log, wait
-from recovery import group
+from recovery import ways
 from recovery.s3 import ACCESS_KEY, S3, SECRET_KEY, etag
 from recovery.sites import Site
 
@@ -39,7 +39,7 @@ class Copies:
     def __init__(self, stack: ExitStack, binary: Path, directory: Path) -> None:
         self._stack, self._binary, self._directory = stack, binary, directory
         self.fra, self.ams = (Site(stack, binary, directory / name, {}) for name in ("fra", "ams"))
-        self.fra.do(group.invite(self.ams, self.fra, ""))
+        self.fra.do(ways.invite(self.ams, self.fra))
         self.fra.do("replicate --all --with ams --no-wait")
         self.ams.do("replicate --all --with fra --no-wait")
 
@@ -147,7 +147,7 @@ class Copies:
 
     def archive_site(self) -> None:
         vault = Site(self._stack, self._binary, self._directory / "vault", {})
-        self.fra.do(group.invite(vault, self.fra, ""))
+        self.fra.do(ways.invite(vault, self.fra))
         self.bucket("kept")
         self.put(self.ams, "kept", early=b"of ams")
         self.fra.do("replicate kept --to vault")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness.expect import expect, log, wait
 from harness.process import parallel, run
-from recovery import group
+from recovery import ways
 from recovery.s3 import ACCESS_KEY, S3, SECRET_KEY
 from recovery.sites import Site
 
@@ -30,7 +30,7 @@ def idle(stack: ExitStack, binary: Path, directory: Path, buckets: int, seconds:
     fra, minio = _on_minio(stack, binary, directory / "fra")
     ams = Site(stack, binary, directory / "ams", {})
     parallel(lambda number: fra.s3.writer.create_bucket(Bucket=f"idle-{number}"), range(buckets), 8)
-    fra.do(group.invite(ams, fra, ""))
+    fra.do(ways.invite(ams, fra))
     fra.do("replicate --all --with ams --no-wait")
     ams.do("replicate --all --with fra --no-wait")
     wait("the peer has every bucket", lambda: len(ams.s3.buckets()) == buckets, 900, 2)
@@ -55,7 +55,7 @@ def _time_write(source: Site, target: Site, bucket: str) -> None:
 def backlog(stack: ExitStack, binary: Path, directory: Path, objects: int, size_bytes: int, rounds: int) -> None:
     """Copies each of several buckets once with each program. Both start without knowing the bucket."""
     (fra, source), (ams, target) = (_on_minio(stack, binary, directory / name) for name in ("fra", "ams"))
-    fra.do(group.invite(ams, fra, ""))
+    fra.do(ways.invite(ams, fra))
 
     def with_isthmus(bucket: str) -> str:
         fra.until_succeeds(f"replicate {bucket} --to ams")

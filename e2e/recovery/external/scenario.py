@@ -10,9 +10,9 @@ from pathlib import Path
 from harness.expect import Failure, expect, expect_refusal, hold, log, wait
 from harness.paths import REPOSITORY
 from harness.s3 import translated_errors
-from recovery import checks, clients, contents, group, own, roles, undo
+from recovery import checks, clients, contents, own, roles, undo, ways
 from recovery.clients import KEYS, PHOTOS, PLACES
-from recovery.model import Version
+from recovery.model import WINDOW_DAYS, Version
 from recovery.network import reserve_port
 from recovery.s3 import S3, etag
 from recovery.sites import Site
@@ -53,11 +53,11 @@ class Scenario:
         s3 = store.s3
         self.fra = Replicator(stack, binary, world.directory / "fra", s3, *store.options, **store.environment)
         self.ams = world.new_site("ams")
-        self.fra.do(group.invite(self.ams, self.fra, ""))
+        self.fra.do(ways.invite(self.ams, self.fra))
         self.replicators = [self.fra, self.fra.add_twin()] if has_twin else [self.fra]
         for replicator in self.replicators:
             stack.callback(replicator.check_process)
-        group.route(world.network, self.fra, self.ams)
+        ways.route(world.network, self.fra, self.ams)
         self.fra = self.replicators[-1]
         world.members = [self.fra, self.ams]
         for bucket in KEYS:
@@ -161,12 +161,8 @@ class Scenario:
 
     def undo_at_peer(self) -> None:
         """A client destroys objects from before the replication, and the peer restores them from its window."""
-        self.fra.do("replicate --all --with ams --version-deletes --no-wait")
-        self.ams.do("replicate --all --with fra --recovery-window 30d --no-wait")
-        checks.await_window(self.world, self.ams, LEGACY, 30)
+        checks.await_window(self.world, self.ams, LEGACY, WINDOW_DAYS)
         undo.undo_null_versions(self.world, LEGACY, self.fra, self.ams)
-        self.ams.do("replicate --all --recovery-window none")
-        self.fra.do("replicate --all --with ams --no-version-deletes --no-wait")
 
     def lost_journal(self) -> None:
         """The replicator loses its journal. A verification must be enough for a switch to work again."""

@@ -1,18 +1,18 @@
-"""Creates the set-up that the guides recommend: a window, a failover group, confirmed starts and a load balancer."""
+"""Creates the set-up that the guides recommend: replication, a failover group, confirmed starts and a load balancer."""
 
-import itertools
 import re
 from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 
 from harness.expect import expect, log, wait
-from recovery import group
+from recovery import ways
 from recovery.balancer import haproxy
 from recovery.network import Network, reserve_port
 from recovery.roles import asks_for_clients, switch
 from recovery.s3 import S3
 from recovery.sites import Site
+from recovery.ways import JOIN, Way
 
 from .clients import BUCKET, Clients
 from .promise import Loss
@@ -31,8 +31,9 @@ class Clone(Site):
 
 
 class Deployment:
-    def __init__(self, stack: ExitStack, binary: Path, directory: Path, random: Random, count: int) -> None:
-        log(f"Set-up of {count} sites")
+    def __init__(self, stack: ExitStack, binary: Path, directory: Path, random: Random, count: int, way: Way) -> None:
+        log(f"Set-up of {count} sites by the way {way}")
+        self.way = way
         self.random = random
         self.network = Network()
         self.buckets = [BUCKET]
@@ -49,14 +50,13 @@ class Deployment:
         self.clients = Clients(port, random.getrandbits(32))
 
     def _connect(self) -> None:
-        first, *others = self.sites
-        first.do(f"bucket add {BUCKET}")
-        for site in others:
-            site.do(group.invite(first, site, "--all --recovery-window 30d --read-from-peers"))
-        for pair in itertools.combinations(self.sites, 2):
-            group.route(self.network, *pair)
+        first = self.sites[0]
+        self.way.connect(self.network, self.sites)
+        self.way.add_bucket(self.sites, BUCKET)
+        ways.await_order(self.sites, [BUCKET])
         for site in self.sites:
-            site.do(f"replicate --all --with {self.others(site)[0]} --read-from-peers --no-wait")
+            if self.way is JOIN:
+                site.do(f"replicate --all --with {self.others(site)[0]} --read-from-peers --no-wait")
             site.do(f"failover allow {' '.join(map(str, self.others(site)))} --confirm-start")
         switch(first, first)
 

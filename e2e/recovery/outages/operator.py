@@ -21,7 +21,7 @@ REFUSALS_MAX = 3
 # A standby needs a few seconds to notice that the active site has stopped serving.
 FALSE_CALMS_MAX = 4
 # The other commands in a status only show something, or give up data.
-REPAIRS = re.compile(r"failover (force|switch|confirm|allow)|rule (resume|retry|release)|bucket resolve")
+REPAIRS = re.compile(r"failover (force|switch|confirm|allow)|rule (resume|retry)|bucket resolve")
 REVIEWS = re.compile(r"failover late-writes .*--(accept|dismiss) (\S+)")
 UNDOS = re.compile(r"failover late-writes .*--undo|bucket restore")
 

@@ -5,14 +5,15 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
-from . import plan, seeds
+from . import plan, seeds, ways
 from .world import World
 
 PROGRAM = "e2e/recovery/run.sh"
 
 
 def run_seed(options: argparse.Namespace, seed: int, directory: Path, stack: ExitStack) -> list[str]:
-    world = World(stack, options.binary, directory, seed, options.timeout, checks_views=not options.no_views)
+    way = ways.BY_NAME.get(options.way) or plan.way_of(seed, options.events)
+    world = World(stack, options.binary, directory, seed, options.timeout, checks_views=not options.no_views, way=way)
     return plan.run(world, seed, options.events)
 
 

@@ -6,6 +6,7 @@ from harness.expect import Failure, expect
 
 from . import contents, remedies, verdicts
 from .sites import REFUSED, Answer, Site
+from .ways import JOIN
 from .world import World
 
 
@@ -79,9 +80,12 @@ def audit(world: World, directions: list[tuple[Site, Site]]) -> None:
     for site in world.sites:
         world.eventually(f"{site} serves all data", partial(contents.check_data, world, site))
     for site, peer in directions:
-        option = "--to" if peer is world.archive else "--with"
-        repeated = verdicts.Question(site, peer, list(world.model), f"replicate --all {option} {peer}")
-        for question in (*verdicts.questions(world, site, peer), repeated):
+        questions = list(verdicts.questions(world, site, peer))
+        # At other sites, this command would change the set-up instead of repeating it.
+        if world.way is JOIN:
+            option = "--to" if peer is world.archive else "--with"
+            questions.append(verdicts.Question(site, peer, list(world.model), f"replicate --all {option} {peer}"))
+        for question in questions:
             world.eventually("the verdict matches the contents", partial(_check_verdict, world, question))
     # Neither a comparison nor a repair may bring back or remove anything.
     world.eventually("the contents are still right", partial(contents.check_listings, world, world.sites))

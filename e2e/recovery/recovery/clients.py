@@ -1,7 +1,6 @@
 """What clients do. Each action sends S3 requests to one site, and records in the model what was acknowledged."""
 
 from collections.abc import Callable
-from contextlib import suppress
 from datetime import UTC, datetime
 
 from harness.expect import expect, expect_refusal, log
@@ -14,12 +13,12 @@ from .s3 import Entry, etag
 from .sites import Site
 from .world import World
 
-# The README's bucket, one with Object Lock, and one that is removed and created again.
-PHOTOS, SCRATCH = "photos", "scratch"
+# The bucket of most events, one that is removed and created again, and one that the first site's configuration creates.
+PHOTOS, SCRATCH, DOCUMENTS = "photos", "scratch", "documents"
 # Expiry rules cover this prefix. Data is deleted permanently only elsewhere, so that one version expires at all sites.
 EXPIRING = "logs/"
 # There are few keys, so that actions meet.
-KEYS = {PHOTOS: ("a", "b", "c d+é", "logs/1", "logs/2"), LEDGER: ("x", "y"), SCRATCH: ("s", "t")}
+KEYS = {PHOTOS: ("a", "b", "c d+é", "logs/1", "logs/2"), LEDGER: ("x", "y"), SCRATCH: ("s", "t"), DOCUMENTS: ("p", "q")}
 PLACES = [(bucket, key) for bucket, keys in KEYS.items() for key in keys]
 SIZES_BYTES = (16, 16, 100, 100, 1000, 5000, 200_000)
 
@@ -28,9 +27,10 @@ Action = Callable[[World, Site], None]
 
 def create_bucket(world: World, site: Site, bucket: str) -> None:
     log(f"  {site}: create bucket {bucket}")
-    with suppress(site.s3.writer.exceptions.BucketAlreadyOwnedByYou):
-        site.s3.writer.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=bucket == LEDGER)
-    world.model.setdefault(bucket, Bucket()).is_removed = False
+    world.way.add_bucket([site, *world.members_without(site)], bucket, has_lock=bucket == LEDGER)
+    # Object Lock and a configuration's `versioning: true` ask for versions too.
+    keeps_versions = world.way.ASKS_FOR_VERSIONS or bucket in (LEDGER, DOCUMENTS)
+    world.model.setdefault(bucket, Bucket(keeps_versions=keeps_versions))
 
 
 def remove_bucket(world: World, site: Site, bucket: str) -> None:
@@ -39,14 +39,7 @@ def remove_bucket(world: World, site: Site, bucket: str) -> None:
     log(f"  {site}: rb --force {bucket}")
     _delete_entries(site, bucket, site.s3.entries(bucket))
     site.s3.writer.delete_bucket(Bucket=bucket)
-    if world.has_recovery_window:
-        del world.model[bucket]
-        return
-    for history in world.model[bucket].keys.values():
-        history.erase(site.name)
-    # The printed remedies merge the peers' copies into a new bucket, which has no record of these deletes.
-    world.model[bucket].forget_purges(site.name)
-    world.model[bucket].is_removed = True
+    del world.model[bucket]
 
 
 def set_expiry(world: World, site: Site, days: int) -> None:
@@ -140,9 +133,7 @@ def delete_version(world: World, site: Site) -> None:
     candidates = [
         (bucket, key, history)
         for bucket, key, history in _erasable(world)
-        if not history.has_withheld_delete
-        and len(history.versions) > 1
-        and history.versions[-2] in history.required(site.name, world.clock.today())
+        if len(history.versions) > 1 and history.versions[-2] in history.required(site.name, world.clock.today())
     ]
     if candidates:
         bucket, key, history = world.random.choice(candidates)
@@ -150,15 +141,12 @@ def delete_version(world: World, site: Site) -> None:
         _catch_up(world, site)
         log(f"  {site}: delete {bucket}/{key} {version.label} by its version ID")
         _delete_version(site, bucket, key, version)
-        if world.has_recovery_window:
-            history.purge_everywhere([version.version_id], world.clock.today())
-        else:
-            history.purge(version, site.name)
+        history.purge([version.version_id], world.clock.today())
 
 
 def erase(world: World, site: Site) -> None:
     """Sends the requests of `mc rm --versions --force`, often for an object that has just been deleted."""
-    candidates = [(bucket, key) for bucket, key, history in _erasable(world) if not history.has_withheld_delete]
+    candidates = [(bucket, key) for bucket, key, _ in _erasable(world)]
     if candidates:
         bucket, key = world.random.choice(candidates)
         if world.chance(0.5):
@@ -172,12 +160,9 @@ def erase_key(world: World, site: Site, bucket: str, key: str) -> None:
     log(f"  {site}: erase all versions of {bucket}/{key}")
     entries = [entry for entry in site.s3.entries(bucket) if entry.key == key]
     _delete_entries(site, bucket, entries)
-    if world.has_recovery_window:
-        history.purge_everywhere([entry.version_id for entry in entries], world.clock.today())
-        # An archive may still serve a version that had expired at the members, where it must not return.
-        history.versions.append(Version("erased", world.clock.today()))
-    else:
-        history.erase(site.name)
+    history.purge([entry.version_id for entry in entries], world.clock.today())
+    # An archive may still serve a version that had expired at the members, where it must not return.
+    history.versions.append(Version("erased", world.clock.today()))
 
 
 # These actions do not depend on earlier writes, so they are also possible on both sides of a cut.
@@ -194,7 +179,7 @@ def work(world: World, sites: list[Site], weights: dict[Action, int]) -> None:
 def _erasable(world: World) -> list[tuple[str, str, History]]:
     return [
         (bucket, key, history)
-        for bucket in (PHOTOS, SCRATCH)
+        for bucket in (PHOTOS, SCRATCH, DOCUMENTS)
         for key, history in world.model[bucket].keys.items()
         if not key.startswith(EXPIRING)
     ]

@@ -6,7 +6,7 @@ from harness.expect import expect
 from harness.s3 import translated_errors
 
 from .clock import DAY
-from .model import LEDGER, Bucket, History
+from .model import Bucket, History
 from .s3 import etag
 from .sites import Site
 from .world import World
@@ -22,7 +22,7 @@ def check_listings(world: World, sites: list[Site]) -> None:
         for name, bucket in world.model.items():
             if name in names:
                 found += _wrong_listings(world, site, name, bucket, today)
-            elif not bucket.is_removed:
+            else:
                 found.append(f"{site} lacks the bucket {name}")
     expect(not found, "\n  ".join(["the listings differ from the model", *found]))
 
@@ -42,7 +42,7 @@ def _wrong_listings(world: World, site: Site, name: str, bucket: Bucket, today: 
             held = {ids.get(it.etag) or it.version_id for it in entries if it.key == key and not it.is_marker}
         if lost := [version.label for version in history.required(site.name, today) if version.version_id not in held]:
             yield f"{name}/{key} lacks {', '.join(lost)} at {site}"
-        if extra := held.difference(version.version_id for version in history.possible(site.name)):
+        if extra := held.difference(version.version_id for version in history.versions):
             yield f"{name}/{key} has deleted or unknown versions at {site}: {', '.join(extra)}"
 
 
@@ -67,11 +67,9 @@ def check_data(world: World, site: Site) -> None:
 
 
 def check_expired(world: World, site: Site, day: int) -> None:
-    """Checks that the history window has removed what was due on that day."""
+    """Checks that the window has removed what was due on that day."""
     for name, bucket in world.model.items():
-        if name == LEDGER:
-            continue
         held = {entry.version_id for entry in site.s3.entries(name)}
         for key, history in bucket.keys.items():
             kept = [version.label for version in history.overdue(day) if version.version_id in held]
-            expect(not kept, f"{name}/{key} still has {', '.join(kept)} at {site} after the history window")
+            expect(not kept, f"{name}/{key} still has {', '.join(kept)} at {site} after the window")

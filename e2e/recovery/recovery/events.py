@@ -9,13 +9,13 @@ from contextlib import suppress
 from harness.expect import Failure, expect, wait
 
 from . import checks, clients, group, lifecycle
-from .clients import EVERYTHING, PHOTOS, SCRATCH, WRITES
+from .clients import DOCUMENTS, EVERYTHING, SCRATCH, WRITES
 from .model import WINDOW_DAYS
 from .sites import Site
 from .world import World
 
 Event = Callable[[World], None]
-# Each is longer than the history window.
+# Each is longer than the recovery window.
 MONTHS_DAYS = (WINDOW_DAYS + 3, 45, 60)
 # A resync ends ten seconds after its last transfer.
 UNATTENDED_SECONDS = 30
@@ -45,7 +45,7 @@ def kill(world: World) -> None:
 
 
 def long_outage(world: World) -> None:
-    """A member is down for longer than the history window. The others expire nothing until it is back."""
+    """A member is down for longer than the recovery window. The others expire nothing until it is back."""
     site = world.random.choice(world.members)
     site.kill()
     clients.work(world, world.members_without(site), EVERYTHING)
@@ -58,7 +58,7 @@ def long_outage(world: World) -> None:
 
 
 def long_absence(world: World) -> None:
-    """A member leaves the group, and joins again after the history window."""
+    """A member leaves the group, and joins again after the recovery window."""
     if len(world.members) < 3:
         new_member(world)
         checks.settle(world)
@@ -83,12 +83,12 @@ def wipe(world: World) -> None:
 def wipe_and_write(world: World) -> None:
     """A member restarts on empty drives, and a client writes there before any peer is reached."""
     site = world.members[0]
-    clients.put(world, site, PHOTOS, "a")
+    clients.put(world, site, DOCUMENTS, "p")
     checks.settle(world)
     with world.network.isolating(site.name):
         _wipe(world, site)
-        clients.create_bucket(world, site, PHOTOS)
-        clients.put(world, site, PHOTOS, "b")
+        clients.create_bucket(world, site, DOCUMENTS)
+        clients.put(world, site, DOCUMENTS, "q")
 
 
 def wipe_and_write_unattended(world: World) -> None:
@@ -109,7 +109,6 @@ def snapshot(world: World) -> None:
     checks.drain(world)
     with world.network.isolating(site.name):
         site.restore(copy)
-        world.forget_purges(site)
         world.forget_history(site)
         if world.chance(0.5):
             clients.work(world, [site], WRITES)
@@ -119,12 +118,11 @@ def snapshot(world: World) -> None:
 
 
 def old_snapshot(world: World) -> None:
-    """A member is restored from a snapshot that is older than the history window."""
+    """A member is restored from a snapshot that is older than the recovery window."""
     site = world.random.choice(world.members)
     copy = site.snapshot()
     _delete_and_forget(world)
     site.restore(copy)
-    world.forget_purges(site)
     world.forget_history(site)
 
 
@@ -205,7 +203,6 @@ def mistaken_expiry(world: World) -> None:
 
 def _wipe(world: World, site: Site) -> None:
     site.wipe(loses_journal=world.chance(0.5))
-    world.forget_purges(site)
     world.forget_history(site)
 
 
@@ -214,7 +211,7 @@ def _successor(world: World, lost: Site) -> str:
 
 
 def _delete_and_forget(world: World) -> None:
-    """Deletes objects, and lets the history window remove their versions and markers."""
+    """Deletes objects, and lets the recovery window remove their versions and markers."""
     clients.work(world, world.members, EVERYTHING)
     for bucket, key in world.random.sample(clients.PLACES, 3):
         clients.delete(world, world.random.choice(world.members), bucket, key)

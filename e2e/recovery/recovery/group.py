@@ -1,22 +1,21 @@
 """Adds and removes sites with the commands of the README and the manual."""
 
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from harness.expect import expect
 
 from . import checks, verdicts
-from .model import ARCHIVE, ARCHIVE_WINDOW_DAYS, WINDOW_DAYS
-from .network import Network
+from .model import ARCHIVE
 from .sites import Answer, Site
+from .ways import invite, route
 from .world import World
 
 
 def join(world: World, site: Site) -> None:
     """Makes a site a member, by an invitation from any other."""
     inviter = world.random.choice(world.members)
-    run_checked(world, site, inviter, invite(inviter, site, _options(world, WINDOW_DAYS)))
+    run_checked(world, site, inviter, invite(inviter, site, "--all"))
     for member in world.members:
         route(world.network, member, site)
     world.members.append(site)
@@ -34,7 +33,7 @@ def guest(world: World, site: Site) -> Iterator[None]:
 
 def make_peers(world: World, inviter: Site, site: Site) -> None:
     """Connects two sites, without any replication."""
-    site.do(invite(inviter, site, ""))
+    site.do(invite(inviter, site))
     route(world.network, inviter, site)
 
 
@@ -47,8 +46,8 @@ def add_archive(world: World) -> None:
 def feed_archive(world: World) -> None:
     assert world.archive
     source = world.members[0]
-    source.do(f"replicate {_options(world, WINDOW_DAYS)} --to {world.archive} --no-wait")
-    run_checked(world, world.archive, source, f"replicate {_options(world, ARCHIVE_WINDOW_DAYS)} --from {source}")
+    source.do(f"replicate --all --to {world.archive} --no-wait")
+    run_checked(world, world.archive, source, f"replicate --all --from {source}")
 
 
 def remove(world: World, site: Site) -> None:
@@ -78,24 +77,5 @@ def run_checked(world: World, site: Site, peer: Site, command: str) -> Answer:
     return answer
 
 
-def _options(world: World, days: int) -> str:
-    return f"--all --{'recovery' if world.has_recovery_window else 'history'}-window {days}d"
-
-
-def invite(inviter: Site, site: Site, options: str) -> str:
-    """Returns the command that the invitation prints for the other site."""
-    answer = inviter.do(f"peer invite {site} {options}")
-    commands: list[str] = re.findall(r"^isthmus (peer join .*)", answer.text, re.MULTILINE)
-    expect(commands, f"the invitation has no command: {answer}")
-    return commands[0]
-
-
 def _has_peer(site: Site, peer: Site) -> bool:
     return any(line.split()[:1] == [peer.name] for line in site.ask("peer list").text.splitlines())
-
-
-def route(network: Network, one: Site, other: Site) -> None:
-    """Leads both directions through proxies, once the sites have been introduced to each other."""
-    for site, peer in ((one, other), (other, one)):
-        address = network.proxy((site.name, peer.name), peer.peer_port)
-        site.until_succeeds(f"peer set {peer} --address {address}")

@@ -8,7 +8,6 @@ from harness.s3 import RequestFailed, translated_errors
 
 from . import contents
 from .clock import DAY
-from .model import LEDGER
 from .sites import Site
 from .world import World
 
@@ -35,9 +34,18 @@ def pass_days(world: World, days: int, sites: list[Site]) -> None:
 
 
 def await_expiry(world: World) -> None:
-    """Waits until the history window has removed what is due. Every site must be reachable."""
+    """Waits until the window has removed what is due. Every site must be reachable."""
     for site in world.members:
         world.eventually("old versions have expired", partial(contents.check_expired, world, site, world.clock.today()))
+        world.eventually("requested versions do not expire", partial(_check_no_scan, world, site))
+
+
+def _check_no_scan(world: World, site: Site) -> None:
+    """No test can wait until nothing has happened, so the site must have no expiry scheduled for such buckets."""
+    for name, bucket in world.model.items():
+        if bucket.keeps_versions and not bucket.expiry:
+            state = site.report(f"bucket lifecycle {name}")["state"]
+            expect(not state["next_millis"], f"{site} is going to scan {name}: {state}")
 
 
 def _check_rules(world: World, sites: list[Site]) -> None:
@@ -55,8 +63,10 @@ def _check_rules(world: World, sites: list[Site]) -> None:
 
 def _await_scans(world: World, sites: list[Site]) -> None:
     midnight = (world.clock.today() + 1) * DAY
-    scanned = [name for name, bucket in world.model.items() if name != LEDGER or bucket.expiry]
-    pending = [(site, bucket) for site in sites for bucket in (*scanned, *world.own_buckets)]
+    scanned = [name for name, bucket in world.model.items() if bucket.expiry or not bucket.keeps_versions]
+    if not world.way.ASKS_FOR_VERSIONS:
+        scanned += world.own_buckets
+    pending = [(site, bucket) for site in sites for bucket in scanned]
     undisturbed_until = 0.0
     pause_seconds = UNDISTURBED_SECONDS
 
@@ -65,7 +75,7 @@ def _await_scans(world: World, sites: list[Site]) -> None:
         while pending:
             site, bucket = pending[0]
             state = site.report(f"bucket lifecycle {bucket}")["state"]
-            expect(state["next_millis"], f"{site} is scanning {bucket}, or has no history window for it")
+            expect(state["next_millis"], f"{site} is scanning {bucket}, or expires nothing in it")
             begins = state["next_millis"] / 1000
             has_seen_rules = state["pass"]["ended_millis"] is not None
             is_done = has_seen_rules and begins >= midnight

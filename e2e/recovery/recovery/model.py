@@ -1,11 +1,9 @@
 """The one versioned store that a client believes it is talking to. Pure, and unaware of replication.
 
-Sites may depart from it in three documented ways:
+Sites may depart from it in two documented ways:
 
-- Without a recovery window, a permanent delete of data is withheld, so the version may remain at the other sites. It
-  never exposes an object that a delete marker was hiding.
-- A noncurrent version may disappear once the history window has passed.
-- An archive need not apply the members' lifecycle rules, and keeps every version that it has received.
+- A noncurrent version may disappear once the recovery window has passed, unless somebody has asked for versioning.
+- An archive need not apply the members' lifecycle rules, and keeps every version that no client has deleted.
 
 All times are day numbers, because lifecycle rules count whole days.
 """
@@ -14,10 +12,10 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-# The bucket with Object Lock. No window expires its old versions.
+# The bucket with Object Lock.
 LEDGER = "ledger"
+# The default length of a recovery window.
 WINDOW_DAYS = 30
-ARCHIVE_WINDOW_DAYS = 365
 ARCHIVE = "vault"
 
 
@@ -33,10 +31,10 @@ class Version:
     # The last day of a retention in compliance mode.
     retained_through: int | None = None
     is_held: bool = False
-    # Whether sites may lack it, because it was permanently deleted or its lifecycle rule was lost.
+    # Whether sites may lack it, because it may have expired or its lifecycle rule was lost.
     is_optional: bool = False
-    # The sites that have acknowledged its permanent delete.
-    purged_at: set[str] = field(default_factory=set)
+    # Whether it has come back from an archive. Nothing expires there, so it may stay at the members too.
+    may_stay: bool = False
     is_archived: bool = False
 
     def is_locked(self, today: int) -> bool:
@@ -48,17 +46,13 @@ class History:
     """The versions of one key, oldest first."""
 
     versions: list[Version] = field(default_factory=list)
-    # Whether a permanent delete of this key may have left the sites with different versions.
-    has_withheld_delete: bool = False
-
-    def possible(self, site: str) -> list[Version]:
-        """Returns the versions that the site may hold."""
-        return [version for version in self.versions if site not in version.purged_at]
+    # Whether somebody has asked for versioning, so that no version expires by itself.
+    keeps_versions: bool = False
 
     def reads(self, site: str) -> list[str | None]:
         """Returns the ETags that a GET may deliver at the site. None stands for 404."""
         allowed = []
-        for version in reversed(self.possible(site)):
+        for version in reversed(self.versions):
             allowed.append(version.etag)
             if not version.is_optional and (version.version_id or site != ARCHIVE):
                 return allowed
@@ -67,8 +61,8 @@ class History:
     def required(self, site: str, today: int) -> Iterator[Version]:
         """Yields the versions whose data the site must hold."""
         replaced = today
-        for version in reversed(self.possible(site)):
-            is_protected = today <= replaced + WINDOW_DAYS or version.is_locked(today)
+        for version in reversed(self.versions):
+            is_protected = self.keeps_versions or today <= replaced + WINDOW_DAYS or version.is_locked(today)
             if version.etag and (
                 (is_protected and not version.is_optional) or (site == ARCHIVE and version.is_archived)
             ):
@@ -79,7 +73,8 @@ class History:
         """Yields the versions whose data a member's lifecycle scan on that day must remove."""
         replaced = day
         for version in reversed(self.versions):
-            if version.etag and day > replaced + WINDOW_DAYS and not version.is_locked(day):
+            may_stay = self.keeps_versions or version.may_stay or version.is_locked(day)
+            if version.etag and day > replaced + WINDOW_DAYS and not may_stay:
                 yield version
             if version.version_id and not version.is_optional:
                 replaced = version.day
@@ -89,28 +84,12 @@ class History:
             return "404"
         return next((version.label for version in self.versions if version.etag == etag), "unknown data")
 
-    def purge(self, version: Version, site: str) -> None:
-        """Records a DELETE with a version ID."""
-        if version.etag:
-            version.is_optional = True
-            version.purged_at.add(site)
-            self.has_withheld_delete = True
-        else:
-            self.versions.remove(version)
-
-    def purge_everywhere(self, version_ids: Collection[str | None], today: int) -> None:
-        """Records permanent deletes under a recovery window. They bring back nothing that may have expired."""
+    def purge(self, version_ids: Collection[str | None], today: int) -> None:
+        """Records permanent deletes, which take effect at every site. They bring back nothing that may have expired."""
         certain = list(self.required("", today))
         self.versions = [version for version in self.versions if version.version_id not in version_ids]
         for version in self.versions:
             version.is_optional |= bool(version.etag) and version not in certain
-
-    def erase(self, site: str) -> None:
-        """Records that all versions were deleted. The markers stay in the model: what they hid must not return."""
-        self.has_withheld_delete = True
-        for version in self.versions:
-            if version.etag:
-                self.purge(version, site)
 
 
 class Expiry(NamedTuple):
@@ -125,11 +104,11 @@ class Expiry(NamedTuple):
 class Bucket:
     keys: dict[str, History] = field(default_factory=dict)
     expiry: Expiry | None = None
-    # A removed bucket may remain at other sites, like its versions.
-    is_removed: bool = False
+    # Whether somebody has asked for versioning.
+    keeps_versions: bool = False
 
     def add(self, key: str, version: Version) -> None:
-        self.keys.setdefault(key, History()).versions.append(version)
+        self.keys.setdefault(key, History(keeps_versions=self.keeps_versions)).versions.append(version)
 
     def expire(self, today: int) -> None:
         """Adds the markers that are due. An object cannot have disappeared before its rule was set."""
@@ -141,12 +120,6 @@ class Bucket:
                 due = max(certain[-1].day + self.expiry.days + 1, self.expiry.set_on)
                 if due <= today:
                     history.versions.append(Version("expiry", due))
-
-    def forget_purges(self, site: str) -> None:
-        """Allows the site to get back the versions that were permanently deleted only there."""
-        for history in self.keys.values():
-            for version in history.versions:
-                version.purged_at.discard(site)
 
     def mark_archived(self, today: int) -> None:
         """Records that the archive has caught up."""
@@ -160,3 +133,4 @@ class Bucket:
         for history in self.keys.values():
             for version in history.versions:
                 version.is_optional |= version.version_id is None
+                version.may_stay = True

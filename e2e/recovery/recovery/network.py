@@ -32,6 +32,8 @@ class Network:
     def __init__(self) -> None:
         # The rate that all connections share, or None for no limit.
         self.mbit: float | None = None
+        # How long each piece of data waits besides, which makes the sites take each other for distant.
+        self.delay_seconds = 0.0
         self.carried_bytes = 0
         self._busy_until = 0.0
         self._loop = asyncio.new_event_loop()
@@ -79,6 +81,8 @@ class Network:
     async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(OSError):
             while data := await reader.read(CHUNK_BYTES):
+                if self.delay_seconds:
+                    await asyncio.sleep(self.delay_seconds)
                 if mbit := self.mbit:
                     self._busy_until = max(self._busy_until, self._loop.time()) + len(data) * 8e-6 / mbit
                     await asyncio.sleep(self._busy_until - self._loop.time())

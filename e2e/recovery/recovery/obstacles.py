@@ -65,7 +65,7 @@ def rival_restores(world: World) -> None:
         own.put(world, sites[0], bucket, *keys)
         own.await_agreement(world, bucket)
 
-        rule = f"site:{bucket}:{sites[1]}"
+        rule = world.way.rule(bucket, sites[1])
         sites[0].do(f"rule suspend {rule}")
         for site, moment in zip(sites, moments, strict=True):
             answer = past.attempt(world, moment, site, "--timeout 0s")

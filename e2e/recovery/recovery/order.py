@@ -6,7 +6,7 @@ from functools import partial
 
 from harness.expect import Failure, expect, log, wait
 
-from . import roles
+from . import roles, ways
 from .own import own_bucket
 from .sites import Site, Violation
 from .stream import BUCKET, KEYS, Stream, repeating
@@ -77,7 +77,7 @@ def unordered(world: World) -> None:
                 log(f"  as expected {found[0]}")
                 break
         expect(found, "no read has noticed that replication is unordered")
-        _set_ordering(world, "commit-order")
+        _set_ordering(world, "auto")
 
 
 @contextmanager
@@ -102,14 +102,8 @@ def _set_ordering(world: World, ordering: str) -> None:
 
 def _await_state(world: World, state: str) -> None:
     """The promise begins once a new bucket's first copy has ended, which the sites must report."""
-
-    def check(site: Site, peer: Site) -> None:
-        links = site.report("status").get("consistency", [])
-        found = [link["state"] for link in links if (link["bucket"], link["peer"]) == (BUCKET, peer.name)]
-        expect(found == [state], f"{site} reports {found} for {peer}")
-
-    for pair in world.directions:
-        world.eventually(f"the replica is {state}", partial(check, *pair))
+    for site, peer in world.directions:
+        world.eventually(f"the replica is {state}", partial(ways.has_state, site, peer, [BUCKET], state))
 
 
 def _expect_listing(site: Site, listing: dict[str, str]) -> None:

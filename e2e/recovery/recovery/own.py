@@ -7,7 +7,7 @@ from functools import partial
 
 from harness.expect import expect, log
 
-from . import past, sight
+from . import past, sight, ways
 from .sight import Moment
 from .sites import Site
 from .world import World
@@ -17,23 +17,36 @@ SIZES_BYTES = (16, 1000, 200_000)
 
 @contextmanager
 def own_bucket(world: World, bucket: str, exists: bool = False) -> Iterator[None]:
-    """Adds the bucket for the time of the body. Its removal needs a recovery window to reach every site."""
-    world.own_buckets.append(bucket)
-    if not exists:
-        world.members[0].s3.writer.create_bucket(Bucket=bucket)
+    """Adds the bucket for the time of the body. If the sites do not share its removal, it stays behind empty."""
+    site = world.members[0]
+    if bucket not in world.own_buckets:
+        world.own_buckets.append(bucket)
+        if not exists:
+            world.way.add_bucket(world.members, bucket)
     world.eventually(f"every site has the bucket {bucket}", partial(_check_existence, world, bucket, True))
+    if not world.way.SHARES_BUCKETS:
+        ways.await_order(world.members, [bucket])
     yield
-    remove(world, world.members[0], bucket)
-    world.own_buckets.remove(bucket)
+    if world.way.SHARES_BUCKETS:
+        remove(world, site, bucket)
+        world.own_buckets.remove(bucket)
+    else:
+        _empty(world, site, bucket)
+        await_agreement(world, bucket)
 
 
 def remove(world: World, site: Site, bucket: str) -> None:
-    _await_backlogs(world)
-    log(f"  {site}: rb --force {bucket}")
-    for entry in site.s3.entries(bucket):
-        site.s3.writer.delete_object(Bucket=bucket, Key=entry.key, VersionId=entry.version_id)
+    _empty(world, site, bucket)
+    log(f"  {site}: remove the bucket {bucket}")
     site.s3.writer.delete_bucket(Bucket=bucket)
     world.eventually(f"no site has the bucket {bucket}", partial(_check_existence, world, bucket, False))
+
+
+def _empty(world: World, site: Site, bucket: str) -> None:
+    _await_backlogs(world)
+    log(f"  {site}: delete all versions in {bucket}")
+    for entry in site.s3.entries(bucket):
+        site.s3.writer.delete_object(Bucket=bucket, Key=entry.key, VersionId=entry.version_id)
 
 
 def put(world: World, site: Site, bucket: str, *keys: str) -> None:

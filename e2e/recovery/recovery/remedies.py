@@ -11,7 +11,7 @@ from .sites import Answer, Site
 # A command ends with its quotation, its clause or its sentence.
 COMMAND = re.compile(r"isthmus ((?:(?!\.\s|\.$)[^`,;()])+)")
 # Messages also name commands that only show something, and templates such as `isthmus replicate BUCKET`.
-CHANGES = re.compile(r"bucket resolve|peer (remove|restore)|replicate -|rule (release|resume|retry|verify .*--repair)")
+CHANGES = re.compile(r"bucket resolve|peer (remove|restore)|replicate -|rule (resume|retry|verify .*--repair)")
 PLACEHOLDER = re.compile(r"\b[A-Z]{3,}\b")
 
 

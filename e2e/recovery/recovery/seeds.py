@@ -16,6 +16,7 @@ from pathlib import Path
 
 from harness.expect import TIMEOUT_SECONDS, Failure
 
+from . import ways
 from .sites import Violation
 
 # Runs one seed in a directory, and returns the words that describe it. The stack ends its processes.
@@ -45,6 +46,7 @@ def parser(program: str, description: str | None, events: Collection[str]) -> ar
     parser.add_argument(
         "--events", nargs="+", choices=events, default=[], metavar="EVENT", help="replace the seeds' events"
     )
+    parser.add_argument("--way", choices=ways.BY_NAME, help="set up replication in this way (default: the seed's)")
     parser.add_argument("--keep", action="store_true", help="also keep the directories of seeds that pass")
     return parser
 
@@ -53,7 +55,8 @@ def run_all(run: Run, options: argparse.Namespace, program: str, replay_options:
     """Prints the result of each seed, and returns the exit code."""
     seeds = [seed for given in options.seeds for seed in given]
     events_option = f" --events {' '.join(options.events)}" if options.events else ""
-    replay = f"{program} {options.binary} SEED{replay_options}{events_option}"
+    way_option = f" --way {options.way}" if options.way else ""
+    replay = f"{program} {options.binary} SEED{replay_options}{way_option}{events_option}"
     failed = {}
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with multiprocessing.get_context("fork").Pool(options.jobs, maxtasksperchild=1) as pool:

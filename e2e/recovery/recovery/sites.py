@@ -128,6 +128,26 @@ class Site:
         file.write_text(re.sub(rf"store:\n(  {key}: .*\n)?", setting, file.read_text(), count=1))
         self.start()
 
+    def add_resource(self, kind: str, name: str, **spec: object) -> None:
+        log(f"  {self} gets the {kind} {name}: {spec}")
+        head = {"apiVersion": "replication.isthmus.dev/v1alpha1", "kind": kind, "metadata": {"name": name}}
+        self._write_rules(f"{name}.yaml", json.dumps(head | {"spec": {"siteRef": {"name": self.name}, **spec}}))
+
+    def add_grant(self, peer: "Site", bucket: str) -> None:
+        """Edits the Peer that the invitation has written."""
+        log(f"  {self} lets {peer} write to {bucket}")
+        name = f"peer-{peer}.yaml"
+        text = (self._directory / "rules" / name).read_text()
+        text, count = re.subn(r"inbound: \[", f"inbound: [{{bucket: {bucket}}}, ", text)
+        expect(count == 1, f"{name} at {self} has no list of grants: {text}")
+        self._write_rules(name, text)
+
+    def _write_rules(self, name: str, text: str) -> None:
+        """The site must not read half of the file."""
+        draft = self._directory / name
+        draft.write_text(text)
+        draft.rename(self._directory / "rules" / name)
+
     def _end(self) -> None:
         if self._process:
             self._process.kill()

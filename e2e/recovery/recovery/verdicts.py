@@ -8,6 +8,7 @@ from harness.expect import Failure, expect
 
 from .model import History
 from .sites import Answer, Site, Violation
+from .ways import JOIN
 from .world import World
 
 # Each of these promises that a client reads the same at both sites.
@@ -17,7 +18,7 @@ SAME = ("EQUAL", "REPAIRED", "REPLICATED", "READY")
 class Difference(NamedTuple):
     description: str
     # Whether the model allows what both sites serve.
-    is_withheld: bool
+    is_allowed: bool
 
 
 class Question(NamedTuple):
@@ -34,7 +35,7 @@ class Question(NamedTuple):
 def questions(world: World, site: Site, peer: Site) -> Iterator[Question]:
     """Yields the questions that change nothing."""
     for bucket in world.model:
-        yield Question(site, peer, [bucket], f"rule verify site:{bucket}:{peer}")
+        yield Question(site, peer, [bucket], f"rule verify {world.way.rule(bucket, peer)}")
     if peer is not world.archive:
         yield Question(site, peer, list(world.model), f"failover plan {peer}", counts_versions=True)
 
@@ -63,7 +64,7 @@ def ask(world: World, question: Question) -> Answer:
     before = _visible_differences(world, question)
     answer = question.site.ask(question.command)
     lasting = before and before & _visible_differences(world, question)
-    unexplained = {difference for difference in lasting if not difference.is_withheld}
+    unexplained = {difference for difference in lasting if not difference.is_allowed}
     for verdicts, evidence in ((SAME, lasting), (("WITHHELD", "RESTORED"), unexplained)):
         for verdict in verdicts:
             if evidence and answer.lines(verdict):
@@ -72,19 +73,18 @@ def ask(world: World, question: Question) -> Answer:
 
 
 def check_final(world: World, question: Question, answer: Answer) -> None:
-    """Checks that the verdict on two sites that have caught up is not too bad, and counts the withheld deletes."""
-    found = differences(world, question)
-    codes = (0, 1) if question.counts_versions and _lacks_versions(question) else (0,)
-    # `failover plan` cannot compare the accounts of an external store, and so never says READY.
-    good = (*SAME, "NOTHING") if world.has_external_store else SAME
-    if not found:
-        expect(answer.code in codes and any(map(answer.lines, good)), f"clients read the same, but {answer}")
+    """Checks the verdict on two sites that have caught up. It exits with 0 only if clients read the same at both."""
+    if found := differences(world, question):
+        counted = re.match(r"(?:WITHHELD|DIFFERENT)  .*?(\d+) objects? differ", answer.text)
+        is_right = answer.code == 1 and counted and int(counted[1]) == len(found)
+        expect(is_right, f"expected the exit code 1, and the number of these objects:{_listed(found)}\n{answer}")
         return
-    counted = re.match(r"WITHHELD  .*?(\d+) objects? differ", answer.text)
-    is_right = answer.code in codes and counted and int(counted[1]) == len(found)
-    expect(is_right, f"expected WITHHELD for these objects:{_listed(found)}\n{answer}")
-    strict = question.site.ask(f"{question.command} --strict")
-    expect(strict.code == 1, f"the sites differ, but {strict}")
+
+    codes = (0, 1) if question.counts_versions and _lacks_versions(question) else (0,)
+    # `failover plan` says READY only if the sites share their accounts, which an external store cannot.
+    shares_accounts = world.way is JOIN and not world.has_external_store
+    good = SAME if shares_accounts else (*SAME, "NOTHING")
+    expect(answer.code in codes and any(map(answer.lines, good)), f"clients read the same, but {answer}")
 
 
 def _lacks_versions(question: Question) -> bool:

@@ -15,6 +15,7 @@ from .model import WINDOW_DAYS, Bucket
 from .network import Network
 from .sight import Moment
 from .sites import Site
+from .ways import JOIN, Way
 
 S = TypeVar("S", bound=Site)
 POLL_SECONDS = 1
@@ -30,11 +31,11 @@ class World:
         timeout_seconds: float,
         has_external_store: bool = False,
         checks_views: bool = True,
+        way: Way = JOIN,
     ) -> None:
         # No choice may depend on timing or on what a site answers, or the seed could not be replayed.
         self.random = Random(seed)
-        # The other seeds have only a history window.
-        self.has_recovery_window = seed >= 5 and seed % 2 == 1
+        self.way = way
         self.window_days = WINDOW_DAYS
         # Such a store has its own clock and its own version IDs.
         self.has_external_store = has_external_store
@@ -84,12 +85,7 @@ class World:
     def new_site_of(self, kind: type[S], name: str, *options: str) -> S:
         site = kind(self._stack, self._binary, self.directory / name, self.clock.environment_of(name), *options)
         self._started.append(site)
-        self.forget_purges(site)
         return site
-
-    def forget_purges(self, site: Site) -> None:
-        for bucket in self.model.values():
-            bucket.forget_purges(site.name)
 
     def covers(self, site: Site, moment: Moment) -> bool:
         """Whether the site has promised to keep this moment."""

@@ -18,18 +18,19 @@ def required(history: History, site: str, day: int) -> list[str]:
 
 
 class ModelTest(unittest.TestCase):
-    def test_a_purged_version_may_remain_only_at_other_sites(self) -> None:
+    def test_a_purged_version_is_gone_at_every_site(self) -> None:
         history = History([data("good", 1), data("bad", 1)])
-        history.purge(history.versions[-1], "fra")
-        self.assertEqual(history.reads("fra"), ["good"])
-        self.assertEqual(history.reads("ams"), ["bad", "good"])
-        self.assertEqual(required(history, "fra", 100), ["good"])
-
-    def test_erasing_a_deleted_object_exposes_it_nowhere(self) -> None:
-        history = History([data("secret", 1), marker(1)])
-        history.erase("fra")
+        Bucket({"a": history}).mark_archived(1)
+        history.purge(["bad"], 1)
         for site in ("fra", "ams", ARCHIVE):
-            self.assertEqual(history.reads(site), [None])
+            self.assertEqual((history.reads(site), required(history, site, 100)), (["good"], ["good"]))
+
+    def test_versions_that_were_asked_for_never_expire(self) -> None:
+        bucket = Bucket(keeps_versions=True)
+        for version in (data("old", 1), marker(1)):
+            bucket.add("a", version)
+        history = bucket.keys["a"]
+        self.assertEqual((required(history, "fra", 400), list(history.overdue(400))), (["old"], []))
 
     def test_a_version_is_required_until_it_is_overdue(self) -> None:
         old = data("old", 1)
@@ -45,8 +46,7 @@ class ModelTest(unittest.TestCase):
         self.assertEqual(history.reads("fra"), [None])
         self.assertEqual(required(history, "fra", 90), ["old"])
 
-    def test_the_archive_keeps_what_was_erased(self) -> None:
-        history = History([data("kept", 1)])
+    def test_the_archive_keeps_what_expires_at_the_members(self) -> None:
+        history = History([data("kept", 1), marker(1)])
         Bucket({"a": history}).mark_archived(1)
-        history.erase("fra")
-        self.assertEqual(required(history, ARCHIVE, 200), ["kept"])
+        self.assertEqual((required(history, "fra", 400), required(history, ARCHIVE, 400)), ([], ["kept"]))
