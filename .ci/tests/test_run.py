@@ -115,18 +115,18 @@ class Run(unittest.TestCase):
     def test_the_recovery_seeds_take_turns_and_one_that_fails_is_repeated(self) -> None:
         self.assertIn("LEFT OUT: the recovery seeds", self.ci("recovery", code=1, FAILING="run.sh"))
         failed, passed = self.calls("run.sh"), []
-        for _ in range(10):
+        for _ in range(14):
             self.ci("recovery")
             passed += self.calls("run.sh")
         self.assertEqual(passed[:1], failed)
-        self.assertCountEqual([int(call.split()[1]) for call in passed], [1, 2, 3, 4, 5, 7, 13, 15, 17, 19])
+        self.assertCountEqual([int(call.split()[1]) for call in passed], [*range(1, 9), 10, 12, 13, 15, 17, 19])
 
     def test_all_leaves_nothing_out(self) -> None:
         summary = self.ci("--all")
         self.assertNotIn("LEFT OUT", summary)
         self.assertIn("Ran 3 of 3 slow tests, with 3 selected ones.", summary)
         jobs = f"--jobs {len(os.sched_getaffinity(0))}"
-        self.assertEqual(self.calls("run.sh"), [f"target/debug/isthmus 1 2 3 4 5 7 13 15 17 19 {jobs}"])
+        self.assertEqual(self.calls("run.sh"), [f"target/debug/isthmus 1 2 6 3 4 8 5 7 10 13 15 12 17 19 {jobs}"])
         self.assertEqual(self.calls("outages.sh"), [f"target/debug/isthmus 1 2 3 4 5 6 7 8 9 10 11 12 13 {jobs}"])
 
     def test_a_step_that_fails_in_the_background_fails_the_run(self) -> None:

@@ -2,7 +2,8 @@
 
 They then continue there, and check again at every site once the lost one has returned. On `isthmus`, their data is
 finally destroyed, and they read it through a view from before.
-Exits with 1 if a program fails on `isthmus`, or if a trial cannot be completed.
+A control then repeats the first kill with `--ordering none`, where the programs must find their data damaged.
+Exits with 1 if a program fails on `isthmus`, if one passes the control, or if a trial cannot be completed.
 """
 
 import argparse
@@ -17,6 +18,8 @@ from pathlib import Path
 from random import Random
 
 from harness.expect import expect
+from recovery import ways
+from recovery.ways import JOIN, Way
 
 from . import litestream, pgbackrest, restic, tables, trial
 from .systems import NAMES, SYSTEMS, Isthmus
@@ -37,6 +40,10 @@ WORKLOADS: dict[str, type[Workload]] = {
 # The other systems are measured for comparison, and may fail.
 JUDGED = "isthmus"
 TRIALS_PER_KILL_MAX = 10
+# These must fail without commit order. Litestream and PostgreSQL can take a missing file for the end of their log.
+CONTROLLED = ("restic-backup", "restic-prune", "delta-append", "delta-compaction", "iceberg", "icechunk")
+# A stalled machine can make one kill miss its moment.
+CONTROL_TRIALS_MAX = 3
 
 
 def parse_options() -> argparse.Namespace:
@@ -48,28 +55,42 @@ def parse_options() -> argparse.Namespace:
     add("--kills", type=int, default=10, help="kill so often during each workload's backlog (default: %(default)s)")
     add("--mib", type=float, default=1.5, help="write so much per commit, on average (default: %(default)s)")
     add("--sites", type=int, choices=(2, 3), default=2, help="run so many sites (default: %(default)s)")
-    add("--seed", type=int, default=1, help="begin with this seed for sizes and kills (default: %(default)s)")
+    add("--way", choices=ways.BY_NAME, help="set up replication in this way (default: each seed takes the next)")
+    add("--seed", type=int, default=1, help="begin with this seed for sizes, kills and ways (default: %(default)s)")
     add("--keep", action="store_true", help="also keep the directories of trials that pass")
     options = parser.parse_args()
     if options.kills < 1 or options.mib <= 0:
         parser.error("--kills and --mib must be positive")
+    if options.way and options.sites > ways.BY_NAME[options.way].SITES_MAX:
+        parser.error(f"the way {options.way} cannot connect {options.sites} sites")
     return options
 
 
-def run_trial(options: argparse.Namespace, name: str, buckets: list[str], seed: int) -> dict[str, Outcome]:
+def way_of(options: argparse.Namespace, seed: int) -> Way:
+    way = ways.BY_NAME.get(options.way) or ways.in_turn(seed)
+    return way if options.sites <= way.SITES_MAX else JOIN
+
+
+def run_trial(
+    options: argparse.Namespace, name: str, buckets: list[str], seed: int, is_control: bool = False
+) -> dict[str, Outcome]:
     began = time.monotonic()
     random = Random(seed)
     share = random.random()
     directory = Path(tempfile.mkdtemp(prefix="isthmus-applications-"))
     # PostgreSQL may run as another user.
     directory.chmod(0o711)
-    print(f"{name}, seed {seed}, in {directory}")
+    way = way_of(options, seed)
+    print(f"{name}, seed {seed}{'' if name == 'minio' else f', way {way}'}, in {directory}")
     with (directory / "history.log").open("w", buffering=1) as output, redirect_stdout(output), ExitStack() as stack:
-        system = SYSTEMS[name](stack, options.binary, directory, buckets)
+        system = SYSTEMS[name](stack, options.binary, directory, buckets, way)
+        system.network.delay_seconds = trial.DELAY_SECONDS
         system.start(NAMES[: options.sites])
         workloads = [WORKLOADS[bucket](stack, bucket, directory) for bucket in buckets]
         applications = [Application(workload, system, random, int(options.mib * 2**20)) for workload in workloads]
-        trial.run(system, applications, share)
+        trial.lose_site(system, applications, share)
+        if not is_control:
+            trial.fail_over(system, applications)
         if name == JUDGED:
             assert isinstance(system, Isthmus)
             trial.destroy_and_view(system, applications)
@@ -78,7 +99,8 @@ def run_trial(options: argparse.Namespace, name: str, buckets: list[str], seed: 
     print(f"  {behind} of {len(buckets)} workloads had a backlog; {time.monotonic() - began:.0f} s")
     for bucket, outcome in outcomes.items():
         for stage, error in outcome.errors.items():
-            print(f"  {bucket} FAILED {stage.value}: {error if name == JUDGED else ' '.join(error.split())[-150:]}")
+            verdict = "failed as it must" if is_control else "FAILED"
+            print(f"  {bucket} {verdict} {stage.value}: {error if name == JUDGED else ' '.join(error.split())[-150:]}")
     if not options.keep and not (name == JUDGED and any(outcome.errors for outcome in outcomes.values())):
         shutil.rmtree(directory)
     return outcomes
@@ -95,6 +117,19 @@ def measure(options: argparse.Namespace, name: str) -> dict[str, list[Outcome]]:
                 counted[bucket].append(outcome)
         trials += 1
     return counted
+
+
+def run_control(options: argparse.Namespace) -> bool:
+    """Returns whether the programs notice that commit order is off. Otherwise their passing with it proves nothing."""
+    blind = [bucket for bucket in options.workloads if bucket in CONTROLLED] or ["delta-append"]
+    for _ in range(CONTROL_TRIALS_MAX):
+        outcomes = run_trial(options, "unordered", blind, options.seed, is_control=True)
+        blind = [bucket for bucket in blind if Stage.KILL not in outcomes[bucket].errors]
+        if not blind:
+            print("The control has passed: without commit order, the programs find their data damaged.")
+            return True
+    print(f"The control has FAILED: {', '.join(blind)} did not notice that commit order was off.")
+    return False
 
 
 def print_table(name: str, rows: dict[str, list[Outcome]]) -> None:
@@ -119,7 +154,10 @@ def main() -> int:
         everything = [outcome for outcomes in counted.values() for outcome in outcomes]
         print_table(name, counted | {"all": everything})
         has_failed |= name == JUDGED and any(outcome.errors for outcome in everything)
+    if JUDGED in options.systems:
+        has_failed |= not run_control(options)
     return int(has_failed)
 
 
-sys.exit(main())
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,6 +1,5 @@
 """Sets up the compared systems. The first site takes the writes and is lost, and the second one takes over."""
 
-import itertools
 import os
 import subprocess
 from abc import ABC, abstractmethod
@@ -10,18 +9,20 @@ from pathlib import Path
 
 from harness.expect import TIMEOUT_SECONDS, Failure, expect, wait
 from harness.process import run
-from recovery import group, roles, views
+from recovery import roles, views, ways
 from recovery.network import Network, reserve_port
 from recovery.s3 import ACCESS_KEY, S3, SECRET_KEY
 from recovery.sites import Site
+from recovery.ways import Way
 
 NAMES = ("fra", "ams", "waw")
 LOST, SURVIVOR = NAMES[:2]
 
 
 class System(ABC):
-    def __init__(self, stack: ExitStack, binary: Path, directory: Path, buckets: list[str]) -> None:
+    def __init__(self, stack: ExitStack, binary: Path, directory: Path, buckets: list[str], way: Way) -> None:
         self.network = Network()
+        self.way = way
         self.s3: dict[str, S3] = {}
         self._stack = stack
         self._binary = binary
@@ -47,6 +48,15 @@ class System(ABC):
         """Returns the buckets in which a site lists other objects than the first site."""
         return [bucket for bucket in self._buckets if self.s3[name].objects(bucket) != self.s3[LOST].objects(bucket)]
 
+    def overtaken(self) -> list[str]:
+        """Returns the buckets in which the survivor shows the newest change, but not all earlier ones."""
+        found = []
+        for bucket in self._buckets:
+            written, arrived = self.s3[LOST].entries(bucket), set(self.s3[SURVIVOR].entries(bucket))
+            if written[0] in arrived and not arrived.issuperset(written):
+                found.append(bucket)
+        return found
+
     def converge(self, timeout_seconds: float = TIMEOUT_SECONDS) -> None:
         def is_equal(name: str) -> bool:
             expect(not (buckets := self.behind(name)), f"these differ: {buckets}")
@@ -55,32 +65,19 @@ class System(ABC):
         for name in self.s3.keys() - {LOST}:
             wait(f"{name} has the same objects as {LOST}", partial(is_equal, name), timeout_seconds, 1)
 
-    def _create_buckets(self) -> None:
-        for bucket in self._buckets:
-            self.s3[LOST].writer.create_bucket(Bucket=bucket)
-
 
 class Isthmus(System):
-    OPTIONS = "--all --recovery-window 30d"
-    STATE = "Consistent"
-
     def start(self, names: tuple[str, ...]) -> None:
         self._sites = {name: Site(self._stack, self._binary, self._directory / name, {}) for name in names}
         self.s3 = {name: site.s3 for name, site in self._sites.items()}
-        first, *others = self._sites.values()
-        self._create_buckets()
-        for site in others:
-            site.do(group.invite(first, site, self.OPTIONS))
-        for pair in itertools.combinations(self._sites.values(), 2):
-            group.route(self.network, *pair)
-        for site in self._sites.values():
+        sites = list(self._sites.values())
+        self.way.connect(self.network, sites)
+        for bucket in self._buckets:
+            self.way.add_bucket(sites, bucket)
+        ways.await_order(sites, self._buckets)
+        for site in sites:
             site.do("failover allow")
-        roles.switch(first, self._sites[LOST])
-        wait(f"every replica is {self.STATE}", lambda: self._states() == {self.STATE}, interval=1)
-
-    def _states(self) -> set[str]:
-        reports = (site.report("status") for site in self._sites.values())
-        return {link["state"] for report in reports for link in report.get("consistency", [])}
+        roles.switch(self._sites[LOST], self._sites[LOST])
 
     def kill(self) -> None:
         self._sites[LOST].kill()
@@ -101,8 +98,15 @@ class Isthmus(System):
 
 
 class Unordered(Isthmus):
-    OPTIONS = f"{Isthmus.OPTIONS} --ordering none"
-    STATE = "Unordered"
+    """The first site gives up the order of its buckets."""
+
+    def start(self, names: tuple[str, ...]) -> None:
+        super().start(names)
+        source, *peers = self._sites.values()
+        for bucket in self._buckets:
+            source.do(f"replicate {bucket} --ordering none")
+        for peer in peers:
+            wait("the order is off", partial(ways.has_state, source, peer, self._buckets, "Unordered"), interval=0.5)
 
 
 class Minio(System):
@@ -118,7 +122,8 @@ class Minio(System):
             address = self.network.proxy((LOST, name), self.s3[name].port)
             aliases.append(f"MC_HOST_{name}=http://{ACCESS_KEY}:{SECRET_KEY}@{address}")
         run("env", *aliases, "mc", "--config-dir", self._directory / "mc", "admin", "replicate", "add", *names)
-        self._create_buckets()
+        for bucket in self._buckets:
+            self.s3[LOST].writer.create_bucket(Bucket=bucket)
 
     def kill(self) -> None:
         self._processes[LOST].kill()

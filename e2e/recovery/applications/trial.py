@@ -3,13 +3,13 @@
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from enum import Enum
 from random import Random
 
-from harness.expect import expect, log, wait
+from harness.expect import Failure, expect, log, wait
 from harness.process import parallel
 from recovery.s3 import S3
 
@@ -21,6 +21,11 @@ FIRST, BACKLOG, LAST = 0, (1, 2), 3
 # The line is slower while the programs write, so that they build up a backlog on a slow machine too.
 WRITING_MBIT_PER_WORKLOAD = 0.25
 DRAINING_MBIT_PER_WORKLOAD = 8
+# A nearby peer gets everything over one connection, whose buffers take a whole data file at once. Its commit file then
+# arrives after it even without commit order. To a distant peer, small objects have a connection of their own.
+DELAY_SECONDS = 0.005
+# How long the line stays slow after the last commit, so that its small files can overtake its data.
+OVERTAKING_SECONDS = 5
 # How long the survivor gets to store what had crossed the line before the kill.
 ARRIVAL_SECONDS = 1
 
@@ -84,8 +89,8 @@ class Application:
                 with self._judging(Stage.RETURN, name):
                     self._read(site, self._required | {LAST})
 
-    def destroy(self) -> None:
-        """Deletes every version by its ID, and then the bucket."""
+    def destroy(self, system: Isthmus) -> None:
+        """Deletes every version by its ID, and then the bucket if the sites share that."""
         self._last_intact = datetime.now(UTC).isoformat(timespec="milliseconds")
         # No delete may have the same millisecond.
         time.sleep(0.01)
@@ -94,7 +99,8 @@ class Application:
         site.writer.delete_objects(
             Bucket=self.bucket, Delete={"Objects": [{"Key": it.key, "VersionId": it.version_id} for it in entries]}
         )
-        site.writer.delete_bucket(Bucket=self.bucket)
+        if system.way.SHARES_BUCKETS:
+            site.writer.delete_bucket(Bucket=self.bucket)
 
     def check_view(self, system: Isthmus) -> None:
         """Reads at the standby, which has only received the deletes."""
@@ -130,45 +136,61 @@ class Application:
             self.outcome.errors[stage] = f"{site}: {error}"
 
 
-def run(system: System, applications: list[Application], share: float) -> None:
-    """Kills the first site once this share of the backlog's remaining bytes has crossed the line."""
-    network = system.network
+def lose_site(system: System, applications: list[Application], share: float) -> None:
+    """Kills the first site during a backlog, and lets the programs read at the survivors.
 
-    def each(step: Callable[[Application], None]) -> None:
-        log(f"Step {step.__name__}")
-        with ThreadPoolExecutor(len(applications)) as pool:
-            list(pool.map(step, applications))
+    The kill comes while a commit has overtaken its data. If none does, it comes once this share of the backlog's
+    remaining bytes has crossed the line.
+    """
+    network = system.network
 
     def due_bytes() -> int:
         pages = (system.s3[LOST].reader.list_object_versions(Bucket=each.bucket) for each in applications)
         return (len(system.s3) - 1) * sum(row["Size"] for page in pages for row in page["Versions"])
 
-    each(Application.begin)
+    _each(applications, Application.begin)
     system.converge()
     overhead_bytes = network.carried_bytes - due_bytes()
     network.mbit = WRITING_MBIT_PER_WORKLOAD * len(applications)
-    each(Application.write_backlog)
-    remaining_bytes = due_bytes() + overhead_bytes - network.carried_bytes
-    log(f"The kill comes after {share:.0%} of {remaining_bytes / 2**20:.1f} MiB")
-    network.mbit = DRAINING_MBIT_PER_WORKLOAD * len(applications)
-    _carry(system, network.carried_bytes + share * remaining_bytes)
+    _each(applications, Application.write_backlog)
+
+    with suppress(Failure):
+        wait("all commits overtake", lambda: len(system.overtaken()) == len(applications), OVERTAKING_SECONDS, 0.5)
+    if overtaken := system.overtaken():
+        log(f"The kill comes now, because the last commit has overtaken its data in {', '.join(overtaken)}")
+    else:
+        remaining_bytes = due_bytes() + overhead_bytes - network.carried_bytes
+        log(f"The kill comes after {share:.0%} of {remaining_bytes / 2**20:.1f} MiB")
+        network.mbit = DRAINING_MBIT_PER_WORKLOAD * len(applications)
+        _carry(system, network.carried_bytes + share * remaining_bytes)
+
     # The cut discards what the kernel has buffered.
     with network.isolating(LOST):
         system.kill()
         time.sleep(ARRIVAL_SECONDS)
-    network.mbit = None
-    each(Application.check_survivors)
+    network.mbit, network.delay_seconds = None, 0
+    _each(applications, Application.check_survivors)
+
+
+def fail_over(system: System, applications: list[Application]) -> None:
+    """Lets the programs continue at the survivor, and read at every site once the lost one has returned."""
     log("Step force")
     system.force()
-    each(Application.continue_at_survivor)
+    _each(applications, Application.continue_at_survivor)
     system.bring_back()
-    each(Application.check_everywhere)
+    _each(applications, Application.check_everywhere)
 
 
 def destroy_and_view(system: Isthmus, applications: list[Application]) -> None:
     log("Step destroy_and_view")
-    parallel(Application.destroy, applications)
+    parallel(lambda application: application.destroy(system), applications)
     parallel(lambda application: application.check_view(system), applications)
+
+
+def _each(applications: list[Application], step: Callable[[Application], None]) -> None:
+    log(f"Step {step.__name__}")
+    with ThreadPoolExecutor(len(applications)) as pool:
+        list(pool.map(step, applications))
 
 
 def _carry(system: System, total_bytes: float) -> None:
