@@ -109,7 +109,7 @@ def leave_unrelayed(mesh: Mesh, prometheus: Prometheus) -> None:
 
 
 def limit_recoverable_data(isthmus: Callable[..., str]) -> None:
-    """Creates a bucket with a quota and a recovery window. A window would change how the shared bucket replicates."""
+    """Creates a bucket with a quota. It is not replicated, so it has a recovery window only on request."""
     isthmus("bucket", "add", LIMITED_BUCKET)
     isthmus("bucket", "quota", LIMITED_BUCKET, "--size", "1GiB")
     isthmus("replicate", LIMITED_BUCKET, "--recovery-window", "7d")

@@ -14,14 +14,14 @@ def has_status(bucket: Bucket, key: str, status: int) -> bool:
     return True
 
 
-def has_reason(site: Site, rule: str, reason: str) -> bool:
-    found = site.kube.wait_condition(rule, "PeerRecoverable", "False")
-    expect(found["reason"] == reason, f"the condition is {found}")
+def has_window(site: Site, bucket: str, days: int) -> bool:
+    shown = site.isthmus("bucket", "show", bucket)
+    expect(f"{days} days" in shown, f"site {site.name} does not keep {days} days: {shown}")
     return True
 
 
 def rule_window(mesh: Mesh) -> None:
-    """Give the rules of a bucket `recoveryWindow`, delete a version permanently, and undo that."""
+    """Replicate a bucket without options, undo a permanent delete, and change the length of its window."""
     first, second = mesh.sites[:2]
     name = f"undo-{secrets.token_hex(4)}"
     rules = {first: f"replicationrule/{name}-to-{second.name}", second: f"replicationrule/{name}-to-{first.name}"}
@@ -29,11 +29,9 @@ def rule_window(mesh: Mesh) -> None:
     here.create_versioned()
     first.isthmus("replicate", name, "--with", second.name)
 
-    first.kube.patch(rules[first], {"recoveryWindow": "7d"})
-    wait("the rule says that its peer has no window", partial(has_reason, first, rules[first], "NoWindowAtPeer"))
-    second.kube.patch(rules[second], {"recoveryWindow": "7d"})
     for site, rule in rules.items():
-        for condition in ("PeerRecoverable", "Consistent", "Ready"):
+        wait("the bucket has the default window", partial(has_window, site, name, 30))
+        for condition in ("Consistent", "Ready"):
             site.kube.wait_condition(rule, condition)
 
     here.put("key", b"content")
@@ -44,6 +42,9 @@ def rule_window(mesh: Mesh) -> None:
     first.isthmus("bucket", "restore", name, "--to", "1h", "--undelete", "--yes", check=False)
     for bucket in (here, there):
         expect(wait("the object is back", partial(bucket.get, "key")) == b"content", "the object has other content")
+
+    first.kube.patch(rules[first], {"recoveryWindow": "45d"})
+    wait("the rule's length applies", partial(has_window, first, name, 45))
 
     for site, rule in rules.items():
         site.kube.delete(rule)

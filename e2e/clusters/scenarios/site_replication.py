@@ -12,9 +12,8 @@ from harness.s3 import BUCKET, Credentials
 from harness.site import REPLICATOR_POD, Site
 
 GROUP = "sitereplication/sites"
-WINDOW = "30d"
 # The bucket of the other scenarios has a quota at only one site.
-OPTIONS = ("--all", "--exclude", BUCKET, "--recovery-window", WINDOW)
+OPTIONS = ("--all", "--exclude", BUCKET)
 
 
 def has_ready_peers(site: Site, count: int) -> bool:
@@ -74,9 +73,8 @@ def site_replication(mesh: Mesh) -> None:
     wait_ready(mesh.sites)
 
     third.isthmus("replicate", "--all", "--stop")
-    # The resource stays, because it has the site's recovery window.
-    left = third.kube.get(GROUP)["spec"]
-    expect(not left.get("peers") and left["recoveryWindow"] == WINDOW, f"site {third.name} has kept {left}")
+    shown = third.isthmus("bucket", "show", bucket)
+    expect("30 days" in shown, f"the recovery window has not stayed at site {third.name}: {shown}")
     wait_ready([first, second])
     third.bucket(third.admin, bucket).delete("before")
     first.bucket(user, bucket).put("after", b"after")

@@ -15,8 +15,6 @@ from harness.process import run
 from .clients import BUCKET, SECRET_KEY, Boto
 from .network import delayed, free_port
 
-WINDOW = ("--recovery-window", "30d")
-
 
 class Server:
     def __init__(self, log: Path, *command: str | Path, **environment: str) -> None:
@@ -88,8 +86,8 @@ def start(stack: ExitStack, binary: Path, root: Path, round_trip: float) -> tupl
     fra, ams = (Site(stack, binary, root / name, round_trip) for name in ("fra", "ams"))
     ams.isthmus("peer", "join", re.findall(r"isthmus1-[\w-]+", fra.isthmus("peer", "invite", "ams"))[0])
     fra.s3.client.create_bucket(Bucket=BUCKET)
-    ams.isthmus("replicate", "--all", "--with", "fra", *WINDOW, "--no-wait")
-    fra.isthmus("replicate", "--all", "--with", "ams", *WINDOW)
+    ams.isthmus("replicate", "--all", "--with", "fra", "--no-wait")
+    fra.isthmus("replicate", "--all", "--with", "ams")
     ams.isthmus("failover", "allow", "fra")
     fra.isthmus("failover", "allow", "ams")
     wait("both sites are healthy", lambda: fra.isthmus("status") and ams.isthmus("status"))

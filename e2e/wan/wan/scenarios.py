@@ -11,7 +11,7 @@ REGIONAL = Link(30, 500, 0.01)
 LOSSY = Link(100, 500, 0.1)
 # The backlog of logs lasts even if they shrink by this factor.
 COMPRESSION_MAX = 8
-ORDERINGS = ("unordered", "ordered")
+ORDERINGS = ("unordered", "isthmus")
 
 
 @dataclass(frozen=True)

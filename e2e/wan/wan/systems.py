@@ -22,7 +22,6 @@ from .objects import Objects
 
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 TAGS = b"<Tagging><TagSet><Tag><Key>owner</Key><Value>ann</Value></Tag></TagSet></Tagging>"
-WINDOW = ("--recovery-window", "30d")
 # The harness has a /run of its own.
 DISK = Path("/run/disk")
 
@@ -151,8 +150,8 @@ class Peers(System):
         self.command(self.source, "replicate", BUCKET, "--with", "destination", *options)
 
 
-class Unordered(Peers):
-    """A suspended link between two sites is resumed. Its bucket has no recovery window."""
+class Resumed(Peers):
+    """A suspended link between two sites is resumed."""
 
     def prepare(self, count: int) -> None:
         self.join()
@@ -164,11 +163,18 @@ class Unordered(Peers):
         self.command(self.source, "peer", "resume", "destination")
 
 
-class Ordered(Unordered):
-    """The same, with a rule that has CommitOrder."""
+class Unordered(Resumed):
+    """The bucket has given up its order."""
 
     def replicate(self, *options: str) -> None:
-        super().replicate("--ordering", "commit-order", *options)
+        super().replicate("--ordering", "none", *options)
+
+
+class Isthmus(Resumed):
+    """The bucket has commit order, as by default."""
+
+    def replicate(self, *options: str) -> None:
+        super().replicate(*options)
         wait("the first copy has ended", self.is_consistent, 60, 0.2)
 
     def is_consistent(self) -> bool:
@@ -184,13 +190,6 @@ class Ordered(Unordered):
         return count
 
 
-class Isthmus(Ordered):
-    """The same, with the README's recovery window."""
-
-    def replicate(self, *options: str) -> None:
-        super().replicate(*WINDOW, *options)
-
-
 class Backfill(Peers):
     """A new rule replicates the existing objects to another site."""
 
@@ -199,7 +198,7 @@ class Backfill(Peers):
         self.objects.write(self.source, count)
 
     def start(self) -> None:
-        self.replicate("--no-wait", *WINDOW)
+        self.replicate("--no-wait")
 
 
 class Resync(Peers):
@@ -212,7 +211,7 @@ class Resync(Peers):
         writer, reader = self.writer_and_reader()
         self.network.route(bypass=True)
         self.join()
-        self.replicate(*WINDOW)
+        self.replicate()
         self.objects.write(writer, count)
         wait("both sites have the objects", lambda: self.objects.poll(reader) == count, interval=0.5)
         wait("the link is idle", lambda: metric(writer, "link_backlog_versions") == [0], interval=0.5)
@@ -241,7 +240,7 @@ class WholeSite(Backfill):
 
     def start(self) -> None:
         for host, peer in (self.network.hosts, self.network.hosts[::-1]):
-            self.command(host, "replicate", "--all", "--with", peer.name, *WINDOW, "--no-wait")
+            self.command(host, "replicate", "--all", "--with", peer.name, "--no-wait")
         wait("the bucket is shared", partial(request, self.destination, "GET", f"/{BUCKET}?versioning="), 60, 0.1)
 
     def verify(self) -> int:
@@ -459,7 +458,6 @@ class RclonePull(Import):
 OURS: dict[str, type[System]] = {
     "isthmus": Isthmus,
     "unordered": Unordered,
-    "ordered": Ordered,
     "backfill": Backfill,
     "resync": Resync,
     "resync-own": ResyncOwn,
