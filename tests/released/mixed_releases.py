@@ -3,7 +3,8 @@
 fra has three nodes, and ams a separate store and replicator. In every combination of releases, both sites must
 replicate objects, buckets and users, and answer the commands that involve the other one. The processes restart with the
 command lines of the previous release's systemd unit and manifests. Two other sites then do the same for the
-read-only copies of users, and two more set up buckets with each other. KEEP=1 leaves the directory of a failed run.
+read-only copies of users, two more set up buckets with each other, and two that were set up without any option are
+upgraded one after the other. KEEP=1 leaves the directory of a failed run.
 """
 
 import itertools
@@ -310,9 +311,56 @@ def check_set_up(previous: Path, current: Path, root: Path) -> None:
     print("passed: setting up buckets with a previous peer, in both roles", flush=True)
 
 
+def purge(site: Process, peer: Process, bucket: str) -> str:
+    """Writes a new bucket, and permanently deletes an object once the peer has it. Returns the version's target."""
+    write(site, bucket)
+    until(f"{bucket} at {peer.name}", lambda: equal(describe(peer.s3, bucket), describe(site.s3, bucket)))
+    (version,) = (it for it in describe(site.s3, bucket) if it["Key"] == "large")
+    target = f"/{bucket}/large?versionId={version['VersionId']}"
+    site.s3.call("DELETE", target)
+    return target
+
+
+def check_withheld(site: Process, peer: Process, target: str) -> None:
+    """Checks that a later write reaches the peer, and that neither the link nor a repair sends the permanent delete."""
+    bucket, data = target.split("/")[1], os.urandom(100)
+    site.s3.call("PUT", f"/{bucket}/later", data)
+    until(f"a later write at {peer.name}", lambda: equal(peer.s3.call("GET", f"/{bucket}/later"), data))
+    site.run(f"rule verify site:{bucket}:{peer.name} --repair", check=False)
+    peer.s3.call("HEAD", target)
+
+
+def check_without_options(previous: Path, current: Path, root: Path) -> None:
+    """The previous release keeps nothing that is deleted at such sites, so permanent deletes wait for its upgrade."""
+    fra, ams = Process(root / "fra", previous), Process(root / "ams", previous)
+    for site in (fra, ams):
+        site.create()
+        site.wait_for_s3()
+    invitation = fra.succeeds("peer invite ams --all")
+    ams.run(f"peer join {re.findall(r'isthmus1-[^ ]+', invitation)[0]} --all")
+    before_upgrade = purge(fra, ams, "before-upgrade")
+
+    fra.install(current)
+    fra.wait_for_s3()
+    waiting, of_previous = purge(fra, ams, "waiting"), purge(ams, fra, "of-previous")
+    check_withheld(fra, ams, waiting)
+    check_withheld(ams, fra, of_previous)
+    print("passed: a previous peer without a window gets all but permanent deletes", flush=True)
+
+    ams.install(current)
+    ams.wait_for_s3()
+    after_upgrade = purge(ams, fra, "after-upgrade")
+    until("the permanent delete that has waited", lambda: ams.s3.call("HEAD", waiting, status=404))
+    until("a new permanent delete", lambda: fra.s3.call("HEAD", after_upgrade, status=404))
+    check_withheld(fra, ams, before_upgrade)
+    check_withheld(ams, fra, of_previous)
+    print("passed: each site sends the permanent deletes from after its own upgrade", flush=True)
+
+
 if __name__ == "__main__":
     if len(sys.argv) != 3:
         sys.exit(__doc__)
     for scenario in (main, check_copied_users, check_set_up):
+    for scenario in (main, check_copied_users, check_without_options):
         with workspace() as directory:
             scenario(Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve(), directory)
