@@ -360,7 +360,6 @@ def check_without_options(previous: Path, current: Path, root: Path) -> None:
 if __name__ == "__main__":
     if len(sys.argv) != 3:
         sys.exit(__doc__)
-    for scenario in (main, check_copied_users, check_set_up):
-    for scenario in (main, check_copied_users, check_without_options):
+    for scenario in (main, check_copied_users, check_set_up, check_without_options):
         with workspace() as directory:
             scenario(Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve(), directory)
