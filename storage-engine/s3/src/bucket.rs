@@ -158,8 +158,7 @@ pub async fn versioning(
     request: S3Request<GetBucketVersioningInput>,
 ) -> S3Result<GetBucketVersioningOutput> {
     let bucket = handler.bucket_seen(&request.extensions, &request.input.bucket).await?;
-    // No client may be led to rely on old versions that a window will expire.
-    let is_hidden = bucket.is_versioning_automatic() && !request.headers.contains_key(ACTUAL_VERSIONING);
+    let is_hidden = bucket.is_versioning_hidden() && !request.headers.contains_key(ACTUAL_VERSIONING);
     let status = match bucket.versioning {
         Versioning::Unversioned => None,
         Versioning::Enabled if is_hidden => None,

@@ -75,6 +75,14 @@ async fn a_copy_from_an_earlier_release_keeps_its_versions_unless_a_window_expir
         }
         ams.answer(&fra, &serde_json::from_value(message).unwrap()).await;
         assert_eq!(days(&ams).await, (Some(30), history_days));
+        assert!(!ams.objects.buckets.bucket_to_read(BUCKET).await.unwrap().is_versioning_hidden());
+
+        // A copy of that copy reports its versioning too, until a request ends the expiry.
+        let rebuilt = store("fra", everything()).await;
+        exchange(&rebuilt, &ams).await;
+        assert!(!rebuilt.objects.buckets.bucket_to_read(BUCKET).await.unwrap().is_versioning_hidden());
+        rebuilt.objects.bucket_admin.set_versioning(BUCKET, Versioning::Enabled).await.unwrap();
+        assert_eq!(days(&rebuilt).await, (Some(30), None));
     }
 }
 

@@ -15,6 +15,9 @@ const DAYS_MAX: u32 = 99_999;
 pub struct KeepSetting {
     /// Whether anybody has asked for versioning, so that no window expires the old versions. This is never withdrawn.
     pub is_versioning_requested: bool,
+    /// Whether GetBucketVersioning reports versioning that an earlier release has enabled. Only a new copy takes this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_earlier_versioning: bool,
     #[serde(skip_serializing_if = "Lengths::is_empty")]
     pub lengths: Lengths,
 }

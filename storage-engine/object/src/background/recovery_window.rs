@@ -156,10 +156,11 @@ impl Windows {
         let old = self.incarnation(name, incarnation).await?;
         let PastSettings { bucket, documents, .. } = self.buckets.settings_at(&old, as_of_millis).await?;
 
-        let Bucket { versioning, is_versioning_requested, lock, quota, is_quota_managed, encryption, owner, .. } =
-            bucket;
-        let empty = self.buckets.new_bucket(name, versioning);
-        let bucket = Bucket { is_versioning_requested, lock, quota, is_quota_managed, encryption, owner, ..empty };
+        let Bucket { versioning, is_versioning_requested, has_earlier_versioning, .. } = bucket;
+        let empty =
+            Bucket { is_versioning_requested, has_earlier_versioning, ..self.buckets.new_bucket(name, versioning) };
+        let Bucket { lock, quota, is_quota_managed, encryption, owner, .. } = bucket;
+        let bucket = Bucket { lock, quota, is_quota_managed, encryption, owner, ..empty };
         for stored in documents {
             self.buckets.swap_bucket_document(&bucket, &stored.document, stored.as_sent.as_ref(), None).await?;
         }

@@ -126,6 +126,7 @@ impl Buckets {
             name: name.to_owned(),
             versioning,
             is_versioning_requested: versioning != Versioning::Unversioned,
+            has_earlier_versioning: false,
             has_soft_limit: false,
             lock: None,
             quota: Quota::default(),
@@ -379,6 +380,7 @@ const OWNER: &str = "owner";
 const PACKED_THROUGH: &str = "packed_through";
 const QUOTA_MANAGED: &str = "quota_managed";
 const SHARING: &str = "sharing";
+const EARLIER_VERSIONING: &str = "earlier_versioning";
 const SOFT_LIMIT: &str = "soft_limit";
 const USES_TIERS: &str = "uses_tiers";
 
@@ -410,6 +412,7 @@ pub(crate) fn to_content(bucket: &Bucket, sharing: Option<&Sharing>, is_marked: 
         (MARKED, is_marked),
         (ONLY_HERE, bucket.is_only_here),
         (QUOTA_MANAGED, bucket.is_quota_managed),
+        (EARLIER_VERSIONING, bucket.has_earlier_versioning),
         (SOFT_LIMIT, bucket.has_soft_limit),
         (USES_TIERS, bucket.uses_tiers),
         (BUCKET_KEY, default.is_some_and(|default| default.uses_bucket_key)),
@@ -445,6 +448,7 @@ fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
         name: document.key.strip_prefix(PREFIX).ok_or_else(|| broken("key"))?.to_owned(),
         versioning,
         is_versioning_requested: fields.get(VERSIONING_REQUESTED).is_some_and(|text| text != "false"),
+        has_earlier_versioning: fields.contains_key(EARLIER_VERSIONING),
         has_soft_limit: fields.contains_key(SOFT_LIMIT),
         lock: lock::from_fields(fields).map_err(broken)?,
         quota: quota::from_fields(fields).map_err(broken)?,
@@ -465,7 +469,8 @@ fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
     Ok(StoredBucket { bucket, sharing, order: document.order.clone(), is_marked: fields.contains_key(MARKED) })
 }
 
-/// Fills in what earlier releases did not record, so that nothing begins to expire and no write is newly refused.
+/// Fills in what earlier releases did not record, so that nothing begins to expire, GetBucketVersioning answers as
+/// before, and no write is newly refused.
 fn complete_earlier_bucket(bucket: &mut Bucket, sharing: Option<&Sharing>) {
     let has_history_window = sharing.is_some_and(|it| it.window.is_some());
     let goes_on_expiring = has_history_window && bucket.lock.is_none() && bucket.migration.is_none();
@@ -474,5 +479,6 @@ fn complete_earlier_bucket(bucket: &mut Bucket, sharing: Option<&Sharing>) {
         Versioning::Enabled => !goes_on_expiring,
         Versioning::Suspended => true,
     };
+    bucket.has_earlier_versioning = bucket.is_versioning_automatic();
     bucket.has_soft_limit = !bucket.is_only_here && sharing.is_none_or(|it| it.recovery.is_none());
 }

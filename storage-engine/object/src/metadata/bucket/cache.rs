@@ -182,6 +182,7 @@ mod tests {
                 name: "abc".into(),
                 versioning: Versioning::Enabled,
                 is_versioning_requested: true,
+                has_earlier_versioning: false,
                 has_soft_limit: false,
                 lock: None,
                 quota: Quota::default(),

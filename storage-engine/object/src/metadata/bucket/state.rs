@@ -31,6 +31,8 @@ pub struct Bucket {
     pub versioning: Versioning,
     /// Whether anybody has asked for versioning. Otherwise only replication or a recovery window has enabled it, if anything.
     pub is_versioning_requested: bool,
+    /// Whether a window of an earlier release has enabled versioning. Clients have seen that, so it is still reported.
+    pub has_earlier_versioning: bool,
     /// Whether the bucket accepts writes however much its recovery window keeps, because it was replicated without a window
     /// under an earlier release. That ends when a resource sets a length.
     pub has_soft_limit: bool,
@@ -144,7 +146,8 @@ impl Sharing {
     /// Merges what a peer's copy of the bucket keeps. The windows follow with the next [`Self::set_windows`].
     pub fn merge_keep_setting(&mut self, bucket: &mut Bucket, theirs: &KeepSetting, may_shorten: bool) {
         let lengths = std::mem::take(&mut self.lengths);
-        let mut merged = KeepSetting { is_versioning_requested: bucket.is_versioning_requested, lengths };
+        let is_versioning_requested = bucket.is_versioning_requested;
+        let mut merged = KeepSetting { is_versioning_requested, lengths, ..KeepSetting::default() };
         merged.merge(theirs, may_shorten);
         bucket.is_versioning_requested = merged.is_versioning_requested;
         self.lengths = merged.lengths;
@@ -248,7 +251,8 @@ impl StoredBucket {
     /// Returns what the bucket keeps, for its peers.
     pub fn keep_setting(&self) -> KeepSetting {
         let lengths = self.sharing.as_ref().map(|sharing| sharing.lengths.clone()).unwrap_or_default();
-        KeepSetting { is_versioning_requested: self.bucket.keeps_versions(), lengths }
+        let has_earlier_versioning = self.bucket.has_earlier_versioning;
+        KeepSetting { is_versioning_requested: self.bucket.keeps_versions(), has_earlier_versioning, lengths }
     }
 
     /// Returns what the bucket's history window expires, if it has one.
@@ -317,6 +321,11 @@ impl Bucket {
     /// Whether versioning is enabled although nobody has asked for it, so that a window may expire the old versions.
     pub fn is_versioning_automatic(&self) -> bool {
         self.versioning == Versioning::Enabled && !self.keeps_versions()
+    }
+
+    /// Whether GetBucketVersioning reports no status, so that no client relies on old versions that a window will expire.
+    pub fn is_versioning_hidden(&self) -> bool {
+        self.is_versioning_automatic() && !self.has_earlier_versioning
     }
 
     /// Whether another store is the authority for the bucket's objects, so that the local ones are only a copy.

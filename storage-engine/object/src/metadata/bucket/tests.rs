@@ -47,6 +47,13 @@ async fn a_bucket_of_an_earlier_release_goes_on_as_it_did() {
         let held = objects.buckets.stored_bucket("abc").await.unwrap();
         let history_days = held.history_limit().map(|limit| limit.days);
         assert_eq!((held.bucket.keeps_versions(), history_days, held.bucket.has_soft_limit), expected);
+
+        // This release's first write must not change what clients read either.
+        let rewritten = objects.buckets.swap_bucket("abc", seen.as_ref(), Some(&held.content(false))).await.unwrap();
+        seen = Some(rewritten);
+        let again = objects.buckets.stored_bucket("abc").await.unwrap().bucket;
+        assert_eq!(again, held.bucket);
+        assert!(!again.is_versioning_hidden());
     }
 }
 

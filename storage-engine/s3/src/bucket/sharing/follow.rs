@@ -162,14 +162,15 @@ impl Case {
 
         // The local length comes first, so that it does not replace one of which its author knew nothing.
         sharing.declare_days(self.windows.own_days(&bucket.name), handler.objects.origin().as_str(), now);
+        let is_new_copy = self.local.stored.held.is_none();
         for (theirs, may_shorten) in self.peers.iter().filter_map(|peer| self.kept_at(peer, shared)) {
+            bucket.has_earlier_versioning |= is_new_copy && theirs.has_earlier_versioning;
             sharing.merge_keep_setting(bucket, &theirs, may_shorten);
         }
         let effective = self.effective(bucket, sharing, shared);
         sharing.set_windows(bucket, &effective, now);
 
         // Otherwise a new or rebuilt site would keep for ever what its peers are about to expire.
-        let is_new_copy = self.local.stored.held.is_none();
         if is_new_copy && let Some(start) = self.window_start_at_peers() {
             sharing.inherit_window_start(start);
         }
@@ -186,9 +187,11 @@ impl Case {
         let setting = match &theirs.keep {
             Some(setting) if agreed.receives || is_joining => setting.clone(),
             // Somebody may have asked for versioning there, unless the peer says that its window expires the old versions.
-            None if is_joining => {
-                KeepSetting { is_versioning_requested: peer.window_start.is_none(), ..KeepSetting::default() }
-            }
+            None if is_joining => KeepSetting {
+                is_versioning_requested: peer.window_start.is_none(),
+                has_earlier_versioning: peer.window_start.is_some(),
+                ..KeepSetting::default()
+            },
             _ => return None,
         };
         Some((setting, agreed.sends && agreed.receives && agreed.settings))
