@@ -30,7 +30,7 @@ const POLL_MAX: Duration = Duration::from_mins(1);
 /// A peer's error message is cut off after this many characters.
 const MESSAGE_CHARS_MAX: usize = 2_000;
 /// The topics that wait while a peer is held, and how long they wait before they fail.
-const HELD_TOPICS: [&str; 2] = ["accounts", "buckets"];
+const HELD_TOPICS: [&str; 3] = ["accounts", "buckets", "offers"];
 const HOLD_MAX: Duration = Duration::from_secs(5);
 
 /// The numbers of the fields in a Hello frame.

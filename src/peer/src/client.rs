@@ -110,6 +110,15 @@ pub struct Connection {
     opener: Option<Opener>,
 }
 
+/// Tells a connection from every other, without keeping it open.
+pub struct ConnectionId(std::sync::Weak<Shared>);
+
+impl PartialEq for ConnectionId {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.ptr_eq(&other.0)
+    }
+}
+
 /// One session of the protocol, over the main connection or over a pool.
 struct Shared {
     outbox: Outbox,
@@ -157,6 +166,10 @@ enum Waiter {
 }
 
 impl Connection {
+    pub fn id(&self) -> ConnectionId {
+        ConnectionId(Arc::downgrade(&self.shared))
+    }
+
     fn start(
         (reader, mut connection): (impl AsyncRead + Unpin + Send + 'static, impl AsyncWrite + Unpin + Send + 'static),
         greeting: Greeting,

@@ -51,6 +51,7 @@ use outbound::compare::Comparer;
 use outbound::connections::Connections;
 use outbound::drill_registry::Drills;
 use outbound::links::Links;
+use outbound::offers::Offers;
 use outbound::refill::Refill;
 use outbound::resources::SiteResources;
 use sharing::endpoints::Endpoints;
@@ -158,8 +159,9 @@ impl Replicator {
         let endpoints =
             Arc::new(with_clones!(Endpoints { site, rules, members, channel, journal; namespace, changed }));
         let suspensions = Arc::new(with_clones!(SuspensionStore::new(journal, store, replan)));
+        let offers = with_clones!(Offers::serving(site, rules, grants, members));
         let links =
-            Arc::new(with_clones!(Links::new(site, shared, refs, drills, members, suspensions, comparer, tasks)));
+            Arc::new(with_clones!(Links::new(site, shared, refs, drills, offers, suspensions, comparer, tasks)));
         let observations = &refill.observations;
         let status = with_clones!(LinkStatus { observations, store, site, rules, links, suspensions, members, clock });
         let elsewhere = Arc::new(with_clones!(monitoring::elsewhere::Elsewhere::new(shared, status, refill)));

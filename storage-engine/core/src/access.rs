@@ -9,6 +9,7 @@ pub mod acl;
 pub mod action;
 mod applicability;
 mod condition;
+mod foreign;
 mod pattern;
 mod policy;
 mod team_scope;
@@ -19,6 +20,7 @@ pub use acl::{Acl, ListKind, Ownership, Permission};
 pub use condition::{
     ADMIN_BUCKET, CLAIM, EXISTING_TAG, KNOWN as CONDITION_KEYS, REQUESTED_TAG, is_known as is_condition_key,
 };
+pub use foreign::ForeignPolicy;
 pub use policy::{BUCKET_ARN, Effect, Owner, Policy, USER_ARN};
 pub use team_scope::TeamScope;
 pub use users::{Declared, DeclaredUser, Definition, NamedPolicy, User, Users, canned_actions, canned_policies};
@@ -77,10 +79,19 @@ pub fn user_policy_warnings(document: &serde_json::Value) -> Vec<String> {
 pub struct AccessSettings<'a> {
     /// The policy of the bucket, if it has one.
     pub policy: Option<&'a Policy>,
+    /// The policies of the bucket at other sites.
+    pub foreign: &'a [ForeignPolicy],
     /// The user who created the bucket, if recorded.
     pub owner: Option<&'a str>,
     /// The bucket and object ACLs. `None` if ACLs are disabled (`BucketOwnerEnforced`).
     pub lists: Option<Lists<'a>>,
+}
+
+impl<'a> AccessSettings<'a> {
+    /// Returns the policies of the bucket, at this site and at others.
+    pub fn policies(self) -> impl Iterator<Item = &'a Policy> {
+        self.policy.into_iter().chain(self.foreign.iter().map(|foreign| &foreign.policy))
+    }
 }
 
 /// The bucket and object ACLs that apply to a request.
@@ -166,6 +177,10 @@ pub fn decide<'a>(request: &AccessRequest<'a>, terms: AccessSettings<'a>) -> Ver
                 Effect::Allow => _ = allowed.get_or_insert((name, statement)),
             }
         }
+    }
+    // An administrator cannot change the policy of another site, so that must not bind them.
+    if !is_unrestricted && let Some(denial) = terms.foreign.iter().find_map(|foreign| foreign.denial(request)) {
+        return denial;
     }
     let has_all = match request.action {
         action::BYPASS => request.user.is_some_and(|user| user.may_bypass),

@@ -15,6 +15,7 @@ pub mod percent;
 mod recovery_window;
 pub mod redact;
 pub mod release;
+pub mod restrictions;
 pub mod seal;
 pub mod shared_buckets;
 pub mod team_buckets;

@@ -59,6 +59,8 @@ pub struct LifecycleRule {
     pub noncurrent_transition: Option<(Noncurrent, String)>,
     /// The setting that exempts small objects from transitions by default. If `None`, objects of any size transition.
     pub transition_minimum: Option<TransitionMinimum>,
+    /// Whether the rule is a restriction that another site has set.
+    pub is_from_peer: bool,
 }
 
 /// The filter of a lifecycle rule. An object must meet all of its conditions.

@@ -45,7 +45,7 @@ pub use background::tiers::TierKeeper;
 pub use background::watchdog::Watchdog;
 pub use body::{BodyClaims, ReadRange};
 pub use metadata::admission::{Fenced, Fences};
-pub use metadata::bucket::document::{BucketDocument, DocumentKind};
+pub use metadata::bucket::document::{AppliedLifecycle, BucketDocument, DocumentKind};
 pub use metadata::bucket::lock::{BucketLock, Protection};
 pub use metadata::bucket::quota::{BucketUsage, Quota};
 pub use metadata::bucket::state::{Bucket, Versioning};

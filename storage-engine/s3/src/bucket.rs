@@ -11,6 +11,7 @@ pub mod provision;
 pub(super) mod public;
 pub(super) mod replication;
 pub(super) mod request_metrics;
+mod restrictions;
 mod setting;
 pub(super) mod sharing;
 

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::json;
 use std::sync::Arc;
 use storage_core::access::{BUCKET_ARN, NamedPolicy, action};
+use storage_core::restrictions::{Entry, Restriction};
 use storage_core::shared_buckets::{Request, Response as StoreResponse};
 use storage_object::site_roles;
 use storage_s3::admin::{AccessQuestion, AdminCall, Caller, accepts_deletes_as_standby, accepts_settings_as_standby};
@@ -98,6 +99,12 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
                 });
             }
         }
+        if key.is_empty()
+            && actions.contains(&"s3:GetBucketPolicy")
+            && let Ok(entries) = Box::pin(call.objects.buckets.restrictions_in_force(&bucket)).await
+        {
+            facts["restrictions"] = entries.iter().map(describe_restriction).collect();
+        }
         if actions.contains(&"s3:GetBucketVersioning") && held.bucket.is_versioning_automatic() {
             facts["is_versioning_automatic"] = true.into();
         }
@@ -115,6 +122,12 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
         body["folders"] = own_folders(caller).await.into();
     }
     super::json_response(hyper::StatusCode::OK, body.to_string())
+}
+
+/// Describes a restriction from another site.
+fn describe_restriction(entry: &Entry) -> serde_json::Value {
+    let Restriction { site, kind, prefixes, text, .. } = &entry.restriction;
+    json!({ "site": site, "kind": kind, "prefixes": prefixes, "text": text, "summary": entry.to_string() })
 }
 
 /// If this site refuses writes to the bucket, names the active site and those of the caller's actions that would fail.

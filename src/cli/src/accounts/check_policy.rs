@@ -111,8 +111,8 @@ fn explain(args: &Args, known: &Known) -> anyhow::Result<Decision> {
     let of_object = Some(of_object.as_ref().unwrap_or(&private));
     let lists = Lists { of_bucket: of_bucket.as_ref().unwrap_or(&private), of_object, ignore_public: false };
     let owner = args.bucket_owner.as_deref();
-    let verdict =
-        decide(&request, AccessSettings { policy: policy.as_ref(), owner, lists: are_counted.then_some(lists) });
+    let lists = are_counted.then_some(lists);
+    let verdict = decide(&request, AccessSettings { policy: policy.as_ref(), foreign: &[], owner, lists });
     Ok(Decision { allowed: verdict.is_allowed(), why: verdict.to_string() })
 }
 

@@ -155,6 +155,16 @@ fn windows(facts: &Json) -> anyhow::Result<Json> {
     Ok(facts.get("windows").cloned().unwrap_or(days_only))
 }
 
+/// Returns what those facts say about the restrictions from other sites: all details, or one line.
+fn restrictions(facts: &Json, is_data: bool) -> Json {
+    let all = &facts["restrictions"];
+    if is_data {
+        return all.clone();
+    }
+    let summaries = Vec::from_iter(all.as_array().into_iter().flatten().filter_map(|it| it["summary"].as_str()));
+    json!((!summaries.is_empty()).then(|| summaries.join("; ")))
+}
+
 /// Returns the recovery window. Reading it needs an admin permission, which the bucket's owner may lack.
 async fn recovery_window(Bucket { name, request, .. }: &Bucket) -> anyhow::Result<Json> {
     let report = call(&request.socket, api::GET_SITES).query(&[("local", "true")]).read().await?.recoverable;
@@ -192,6 +202,10 @@ pub(super) async fn show(bucket: &Bucket) -> Result<u8, Error> {
     // GetBucketVersioning does not report versioning that nobody has asked for.
     let is_automatic = facts.as_ref().is_ok_and(|facts| facts["is_versioning_automatic"] == true);
     let versioning = if is_automatic { Some("Automatic".to_owned()) } else { parsed("?versioning").await?.status };
+    let restrictions = match &facts {
+        Ok(facts) => restrictions(facts, is_data),
+        Err(error) => unknown(anyhow::anyhow!("{error:#}")),
+    };
     let windows = facts.and_then(|facts| windows(&facts)).map_err(unknown);
     let of_windows = |name: &str| windows.as_ref().map_or_else(Json::clone, |windows| windows[name].clone());
     let settings = [
@@ -207,6 +221,7 @@ pub(super) async fn show(bucket: &Bucket) -> Result<u8, Error> {
         ("recovery_window", recovery_window(bucket).await.unwrap_or_else(unknown)),
         ("recovery_source", of_windows("recovery_source")),
         ("policy", json!(policy)),
+        ("restrictions", restrictions),
     ];
     if is_data {
         output::data(bucket.request.output, &Json::from_iter(settings));

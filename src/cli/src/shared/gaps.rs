@@ -29,6 +29,9 @@ pub(crate) fn describe(gap: &Gap, peer: &str) -> String {
     let (kind, name) = (GapKind::parse(&gap.kind), &gap.name);
     let bucket = gap.bucket.as_ref().unwrap_or(name);
     let what = if gap.bucket.is_some() { format!("{name} of bucket {bucket}") } else { format!("{} {name}", gap.kind) };
+    if kind == Some(GapKind::Restriction) {
+        return describe_restriction(&what, gap.state, peer);
+    }
     let state = match (gap.state, kind) {
         (Difference::Missing, _) => "is missing",
         (Difference::Different, Some(GapKind::AccessKey)) => "has a different secret key or user",
@@ -60,6 +63,18 @@ pub(crate) fn describe(gap: &Gap, peer: &str) -> String {
         _ => "set it there as it is here".into(),
     };
     format!("{what} {state} at {peer}; {remedy}")
+}
+
+fn describe_restriction(what: &str, state: Difference, peer: &str) -> String {
+    let place = match state {
+        Difference::Missing => format!("not all in force at {peer}"),
+        Difference::OnlyAtPeer => format!("some in force only at {peer}"),
+        Difference::Different | Difference::Disabled => format!("others in force at {peer}"),
+    };
+    format!(
+        "{what}: {place}; set them again if they are from before the upgrade, or set them at both sites. \
+         isthmus bucket show names those from other sites"
+    )
 }
 
 /// The result of `isthmus peer verify`.
@@ -120,7 +135,7 @@ fn judge(peer: &str, readiness: Readiness, member: Option<&MemberReport>, accoun
     let agreed = member.filter(|member| !member.resources.is_empty()).map(MemberReport::agreed);
     let of_teams = BTreeSet::from_iter(member.iter().flat_map(|member| &member.differing_team_buckets));
     let counts = |gap: &Gap| match GapKind::parse(&gap.kind) {
-        Some(GapKind::Bucket) => true,
+        Some(GapKind::Bucket | GapKind::Restriction) => true,
         Some(GapKind::BucketSetting) if LOCAL_SETTINGS.contains(&gap.name.as_str()) => agreed.is_none(),
         Some(GapKind::BucketSetting) if gap.bucket.as_ref().is_some_and(|bucket| of_teams.contains(bucket)) => true,
         // Transitions are each site's own, and the members compare the expiry rules themselves.

@@ -8,6 +8,7 @@ use super::compare::verify::Comparison;
 use super::connections::Connections;
 use super::drill_registry::Drills;
 use super::import::{self, Import, Sources};
+use super::offers::{Courier, Offers};
 use super::refill::Refill;
 use super::resources::SiteResources;
 use super::run::Command;
@@ -19,7 +20,6 @@ use super::send::foreign::gate::Gate;
 use super::send::import::Importer;
 use super::send::limits::SiteLimits;
 use super::send::link_watch::LinkWatch;
-use crate::sharing::members::Members;
 use crate::sharing::members::clearance::Clearance;
 use crate::state::suspensions::SuspensionStore;
 use crate::state::tasks::Tasks;
@@ -118,7 +118,7 @@ pub(crate) struct Links {
     shared: SiteResources,
     refs: Refs,
     pub(crate) drills: Arc<Drills>,
-    members: Arc<Members>,
+    offers: Arc<Offers>,
     suspensions: Arc<SuspensionStore>,
     refill: Arc<Refill>,
     comparer: Comparer,
@@ -157,7 +157,7 @@ impl Links {
         shared: SiteResources,
         refs: Refs,
         drills: Arc<Drills>,
-        members: Arc<Members>,
+        offers: Arc<Offers>,
         suspensions: Arc<SuspensionStore>,
         comparer: Comparer,
         tasks: Tasks,
@@ -170,7 +170,7 @@ impl Links {
             shared,
             refs,
             drills,
-            members,
+            offers,
             suspensions,
             refill: comparer.refill.clone(),
             comparer,
@@ -409,7 +409,9 @@ impl Links {
             }
         };
         let mut limits = self.limits.of(&view.rule.uid, view.peer.name());
-        limits.clearance = Some(Arc::new(Clearance::new(self.members.clone(), &name.peer)));
+        limits.clearance = Some(Arc::new(Clearance::new(self.offers.members.clone(), &name.peer)));
+        let courier = Arc::new(Courier::new(self.offers.clone(), &name.peer));
+        limits.courier = Some(courier.clone());
         let last_loss = self.refill.last_loss();
         let path = LinkPath {
             source: self.source_of(importer.clone()),
@@ -430,7 +432,7 @@ impl Links {
         let watch = LinkWatch { far_end, importer: importer.clone(), route, report, conditions };
         let (compared, comparison) = watch::channel(Arc::new(self.comparer.comparison(&view, watch.clone(), true)));
         let (show_proof, proof) = watch::channel(None);
-        let buckets = BucketWatcher { show: show_conditions, refill: self.refill.clone() };
+        let buckets = BucketWatcher { show: show_conditions, refill: self.refill.clone(), courier };
         let checks = state.bucket_checks.entry(name.peer.clone()).or_default().clone();
         let schedule = Schedule::new(self.activity.clone(), checks, &view.rule.bucket, &view.destination.bucket);
         self.tasks.spawn_until(side_tasks.clone(), buckets.run(comparison.clone(), schedule));

@@ -476,6 +476,19 @@ impl Members {
         self.send(request).await
     }
 
+    /// Whether the store may know offers. An external one and one of an earlier release do not.
+    pub(crate) fn has_offers(&self) -> bool {
+        self.provisioning.is_some() && *self.has_default_windows.lock() != Some(false)
+    }
+
+    /// Sends a request about an offer, which must not configure the store before the resources are complete.
+    pub(crate) async fn ask_about_offer(&self, request: Request) -> Result<Response, StoreError> {
+        match self.send(request).await {
+            Err(StoreError::Failed(Error::Invalid(_))) => Err(StoreError::Unsupported),
+            answered => answered,
+        }
+    }
+
     async fn send(&self, request: Request) -> Result<Response, StoreError> {
         self.provisioning
             .as_ref()

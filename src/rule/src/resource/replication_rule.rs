@@ -71,7 +71,7 @@ pub struct Replicate {
     /// Also replicates versions that were written before the rule was created. Default: Enabled.
     #[serde(default = "on")]
     pub existing_objects: Switch,
-    /// Replicates the bucket's lifecycle, tag and CORS configuration; the last write wins. Policies need a
+    /// Replicates the bucket's lifecycle, tag and CORS configuration; the last write wins. Allow statements need a
     /// SiteReplication. No effect for a Peer of type S3. Default: Disabled.
     #[serde(default = "off")]
     pub bucket_documents: Switch,

@@ -173,7 +173,7 @@ pub struct SiteReplicationSpec {
     #[serde(default)]
     pub buckets: Buckets,
     /// Shares the buckets' settings, including their policies. This lets the peers' administrators decide who may access
-    /// those buckets here. Default: Disabled.
+    /// those buckets here. Deny statements, public access blocks and expiry rules follow without it. Default: Disabled.
     #[serde(default = "off")]
     pub settings: Switch,
     /// Shares users, groups, policies and keys. This gives the peers' administrators full access to this site. Default:

@@ -75,7 +75,7 @@ fn owners_and_lists_open_what_no_policy_closes() {
     let hidden = Acl { owner: Some("bob".into()), ..private.clone() };
     let said = |user: Option<&User>, action: &str, lists: Option<(&Acl, Option<&Acl>, bool)>| {
         let lists = lists.map(|(of_bucket, of_object, ignore_public)| Lists { of_bucket, of_object, ignore_public });
-        let terms = AccessSettings { policy: Some(&policy), owner: Some("ann"), lists };
+        let terms = AccessSettings { policy: Some(&policy), foreign: &[], owner: Some("ann"), lists };
         let request = AccessRequest { user, action, resource: format!("{BUCKET_ARN}b/x"), facts: &BTreeMap::new() };
         decide(&request, terms).to_string()
     };

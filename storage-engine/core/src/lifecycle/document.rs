@@ -106,6 +106,7 @@ fn rule(rule: dto::LifecycleRule) -> anyhow::Result<LifecycleRule> {
         transition,
         noncurrent_transition,
         transition_minimum: None,
+        is_from_peer: false,
     })
 }
 

@@ -52,21 +52,22 @@ impl Flows {
         self.peers.keys().chain(earlier.peers.keys()).any(|peer| directions(self, peer) != directions(earlier, peer))
     }
 
+    /// Returns whether a bucket is sent to a peer, and whether it is received from it. `scope` is what sharing it allows.
+    pub fn directions(&self, peer: &str, bucket: &str, is_versioned: bool, scope: Consent) -> (bool, bool) {
+        let written = self.peers.get(peer);
+        let sends = scope.sends || written.is_some_and(|it| it.sent.contains(bucket));
+        (sends, scope.receives || written.is_some_and(|it| it.receives(bucket, is_versioned)))
+    }
+
     /// Returns the days of a bucket's default window, or `None` if it is not replicated. `shared` has the peers with which a
     /// scope shares it.
     ///
     /// A site that receives a bucket without sending it back is its backup, so it keeps everything.
     pub fn default_days(&self, bucket: &str, is_versioned: bool, shared: &[(&str, Consent)]) -> Option<u32> {
-        let directions = |peer: &str| {
-            let written = self.peers.get(peer);
-            let scope = shared.iter().find(|(name, _)| *name == peer).map(|(_, it)| *it).unwrap_or_default();
-            let sends = scope.sends || written.is_some_and(|it| it.sent.contains(bucket));
-            (sends, scope.receives || written.is_some_and(|it| it.receives(bucket, is_versioned)))
-        };
-
         let mut days = None;
         for peer in self.peers.keys().map(String::as_str).chain(shared.iter().map(|(peer, _)| *peer)) {
-            match directions(peer) {
+            let scope = shared.iter().find(|(name, _)| *name == peer).map(|(_, it)| *it).unwrap_or_default();
+            match self.directions(peer, bucket, is_versioned, scope) {
                 (true, true) => return Some(DEFAULT_DAYS),
                 (true, false) => days = days.or(Some(DEFAULT_DAYS)),
                 (false, true) => days = Some(UNLIMITED_DAYS),

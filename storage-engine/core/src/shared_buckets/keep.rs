@@ -23,6 +23,15 @@ pub struct KeepSetting {
 }
 
 impl KeepSetting {
+    /// Returns the value without the lengths that any site but this one has written.
+    pub fn of_site(&self, site: &str) -> KeepSetting {
+        let mut part = self.clone();
+        for lengths in [&mut part.lengths.chosen, &mut part.lengths.minimums] {
+            lengths.retain(|writer, _| writer == site);
+        }
+        part
+    }
+
     /// Merges a peer's value. Unless the peer `may_shorten` the window, its lengths count only where they keep more.
     pub fn merge(&mut self, theirs: &KeepSetting, may_shorten: bool) {
         self.is_versioning_requested |= theirs.is_versioning_requested;

@@ -1,10 +1,10 @@
 //! The requests of a replicator to its store, and their responses. They travel as JSON, so no name may change.
 use super::flows::Flows;
-use super::keep::KeepSetting;
 use super::preview::{ProposedWindows, WindowEffect};
 use super::scope::Scope;
 use super::stream::Message;
 use crate::recovery_window::{Effective, Overrides, Window, Windows};
+use crate::restrictions::{Offer, Terms};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -53,11 +53,11 @@ pub enum Request {
     Settings { bucket: String },
     /// Like [`Request::ConfigureWindows`], and gives every replicated bucket a default window. An older store refuses it.
     ConfigureDefaults { peers: BTreeMap<String, Vec<Scope>>, windows: Windows, flows: Flows },
-    /// Returns [`Response::Keep`] for a bucket.
-    Keep { bucket: String },
-    /// Merges what a peer's bucket keeps, applies the result, and returns it as [`Response::Keep`]. Only a two-way peer that
-    /// shares settings `may_shorten` the window.
-    MergeKeep { bucket: String, theirs: KeepSetting, may_shorten: bool },
+    /// Returns a bucket's [`Response::Offer`] to a peer, or [`Response::Done`] if the bucket is missing or the offer still has
+    /// the revision `unless`. This and the next request need no configuration.
+    Offer { bucket: String, terms: Terms, unless: Option<u64> },
+    /// Merges a peer's offer, and enforces its restrictions.
+    MergeOffer { bucket: String, terms: Terms, offer: Offer },
 }
 
 /// The response to a [`Request`].
@@ -73,7 +73,12 @@ pub enum Response {
     Buckets(Vec<String>),
     Effects(Vec<WindowEffect>),
     Settings(Effective),
-    Keep(KeepSetting),
+    /// `is_idle` says that the offer is empty, and that the bucket neither has nor expects restrictions from other sites.
+    Offer {
+        revision: u64,
+        is_idle: bool,
+        offer: Offer,
+    },
 }
 
 /// The status of the buckets that a store shares with its peers.

@@ -36,7 +36,7 @@ use crate::metadata::system::passes::{Pass, PassKind};
 use crate::metadata::tier::Tiers;
 use crate::pool::Sets;
 use crate::request::writer::VersionWriter;
-use crate::{Bucket, DocumentKind, Error};
+use crate::{AppliedLifecycle, Bucket, DocumentKind, Error};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use removal::Remover;
@@ -112,16 +112,19 @@ impl SetRules {
         bucket: &Bucket,
         window: Option<HistoryLimit>,
     ) -> Result<Option<SetRules>, Error> {
-        let document = buckets.bucket_document_of(bucket, DocumentKind::Lifecycle).await?;
-        let (text, stamp) = document.map_or((None, None), |document| (document.text, Some(document.stamp)));
-        let stamp = stamp.max(window.map(|window| Stamp::new(window.set_at, Origin::lifecycle())));
-        let Some(stamp) = stamp.filter(|_| text.is_some() || window.is_some()) else { return Ok(None) };
-
+        let mut documents = Vec::new();
+        for kind in [DocumentKind::Lifecycle, DocumentKind::Restrictions] {
+            documents.extend(buckets.bucket_document_of(bucket, kind).await?);
+        }
         let invalid = |why| {
             let remedy = format!("isthmus bucket lifecycle {} --rules FILE --apply", bucket.name);
             Error::Corrupt(format!("no lifecycle rule applies until `{remedy}` replaces the invalid ones: {why}"))
         };
-        let mut rules = text.as_deref().map(Lifecycle::parse).transpose().map_err(invalid)?.unwrap_or_default();
+        let AppliedLifecycle { rules, changed } = AppliedLifecycle::of(&documents).map_err(invalid)?;
+        let stamp = changed.max(window.map(|window| Stamp::new(window.set_at, Origin::lifecycle())));
+        let Some(stamp) = stamp.filter(|_| rules.is_some() || window.is_some()) else { return Ok(None) };
+
+        let mut rules = rules.unwrap_or_default();
         // Rules from another site may name tiers that only that site has.
         rules.retain_classes(|class| tiers.has(class));
         Ok(Some(SetRules { rules: BucketRules::new(rules, window), stamp }))

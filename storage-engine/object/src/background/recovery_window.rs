@@ -162,7 +162,7 @@ impl Windows {
         let Bucket { lock, quota, is_quota_managed, encryption, owner, .. } = bucket;
         let bucket = Bucket { lock, quota, is_quota_managed, encryption, owner, ..empty };
         for stored in documents {
-            self.buckets.swap_bucket_document(&bucket, &stored.document, stored.as_sent.as_ref(), None).await?;
+            self.buckets.revive_document(&bucket, &stored).await?;
         }
 
         let Sharing { mut stamps, owner, window, recovery, default_days, lengths, declared_days, team, .. } =

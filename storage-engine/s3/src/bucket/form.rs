@@ -55,6 +55,7 @@ pub(super) fn check(kind: DocumentKind, text: &str, source: Source<'_>) -> anyho
             bail!("inventory and request metrics configurations are not replicated")
         }
         (DocumentKind::Notifications, _) => bail!("notification configurations are not replicated"),
+        (DocumentKind::Restrictions, _) => bail!("the restrictions of other sites cannot be set"),
         (_, Source::Link) => bail!("access settings are not accepted from another site"),
         (DocumentKind::Policy, Source::Member(bucket)) => drop(read_policy(text, bucket)?),
         (DocumentKind::Policy, Source::Operator(handler, bucket)) => {

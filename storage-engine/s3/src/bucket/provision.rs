@@ -10,14 +10,17 @@ pub mod settings;
 
 use super::form::{self, Source};
 use super::sharing::BucketSharing;
-use super::{inventory, setting};
+use super::{inventory, restrictions, setting};
 use crate::handler::S3Handler;
 use crate::security::rules::read_policy;
 use serde_json::json;
-use settings::{BucketChange, BucketOwner, BucketSettings, Fingerprint, ProvisionAnswer, ProvisionRequest};
+use settings::{
+    BucketChange, BucketOwner, BucketSettings, Fingerprint, ProvisionAnswer, ProvisionRequest, Restrictions,
+};
 use std::collections::BTreeMap;
 use storage_core::lifecycle::TransitionMinimum;
 use storage_core::{shared_buckets, team_buckets};
+use storage_object::bucket::document::StoredDocument;
 use storage_object::{Bucket, DocumentKind, Error, Quota, Versioning};
 use storage_services::account::AccountRequest;
 
@@ -99,7 +102,9 @@ impl Provisioner {
         let values = values.iter().filter(|(_, value)| !value.is_null());
         settings.digests = values.map(|(name, value)| ((*name).to_owned(), digest::of(value))).collect();
         let recreated = self.handler.accounts.now().recreated.clone();
-        for (kind, stored) in objects.buckets.stored_documents(bucket.id).await? {
+        let documents = objects.buckets.stored_documents(bucket.id).await?;
+        settings.restrictions = Some(self.restrictions(name, &documents).await?);
+        for (kind, stored) in documents {
             let Some(text) = recreated.text_of(stored.document) else { continue };
             settings.digests.extend(digest::of_configuration(kind, &text).map(|(name, digest)| (name.into(), digest)));
             if kind == DocumentKind::Lifecycle {
@@ -109,6 +114,31 @@ impl Provisioner {
             settings.texts.extend(setting::copyable().find(|it| it.1 == kind).map(|(copyable, _)| (copyable, text)));
         }
         Ok(Some(settings))
+    }
+
+    /// Summarizes the restrictions that are in force in a bucket with these configurations.
+    async fn restrictions(
+        &self,
+        name: &str,
+        documents: &BTreeMap<DocumentKind, StoredDocument>,
+    ) -> Result<BTreeMap<String, Restrictions>, Error> {
+        let mut all = BTreeMap::<String, Restrictions>::new();
+        for (kind, document_kind) in DocumentKind::RESTRICTING {
+            let Some(text) = documents.get(&document_kind).and_then(|it| it.document.text.as_deref()) else { continue };
+            let summary = all.entry(kind.setting().into()).or_default();
+            summary.own.extend(restrictions::items(kind, name, text).iter().map(digest::of));
+            summary.has_local_parts = restrictions::has_local_parts(kind, text);
+        }
+        if !documents.contains_key(&DocumentKind::Restrictions) {
+            return Ok(all);
+        }
+
+        for entry in Box::pin(self.handler.objects.buckets.restrictions_in_force(name)).await? {
+            let it = entry.restriction;
+            let items = restrictions::items(it.kind, &it.bucket, it.text.as_deref().unwrap_or_default());
+            all.entry(it.kind.setting().into()).or_default().received.extend(items.iter().map(digest::of));
+        }
+        Ok(all)
     }
 
     fn owner(&self, bucket: &Bucket) -> BucketOwner {
@@ -178,7 +208,7 @@ impl Provisioner {
                 (Some(held.clone()), Bucket { versioning: Versioning::Enabled, is_versioning_requested, ..held })
             }
         };
-        if change.is_dry_run { Ok(()) } else { Box::pin(setting::write(handler, held, wanted, documents)).await }
+        if change.is_dry_run { Ok(()) } else { Box::pin(setting::write(handler, held, wanted, documents, true)).await }
     }
 
     /// A copied policy must not admit anonymous clients that either bucket keeps out.

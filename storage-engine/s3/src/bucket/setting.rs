@@ -163,11 +163,13 @@ pub fn new_bucket(handler: &S3Handler, name: &str, source: &BucketSettings) -> R
 }
 
 /// Creates the bucket unless it is `held`, and writes the fields that differ and all `documents`, as changes of this site.
+/// With `is_copy`, the documents are a one-time copy of a peer's.
 pub async fn write(
     handler: &S3Handler,
     held: Option<Bucket>,
     wanted: Bucket,
     mut documents: Vec<(DocumentKind, Option<String>)>,
+    is_copy: bool,
 ) -> Result<(), Error> {
     let objects = &handler.objects;
     let Bucket { name, versioning, is_versioning_requested, lock, owner, encryption, quota, .. } = wanted;
@@ -195,7 +197,11 @@ pub async fn write(
     }
     documents.sort_by_key(|(kind, text)| write_order(*kind, text.as_deref()));
     for (kind, text) in documents {
-        handler.book.change(objects, &name, kind, &|_| text.clone()).await?;
+        if is_copy {
+            handler.book.changing(held.id, objects.buckets.copy_bucket_document(&name, kind, text)).await?;
+        } else {
+            handler.book.change(objects, &name, kind, &|_| text.clone()).await?;
+        }
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 //! It has no task of its own, and works only while a replicator asks. `rounds` finds the names that need work, `local` reads
 //! one, `follow` brings it up to date with the peers, and `write` stores the result. It is part of `s3` because settings are
 //! validated as a client's are (`form`), and must pass through the cache that authorizes requests.
-//! `claims` and `bind` apply the claims of teams through the same reads and writes.
+//! `claims` and `bind` apply the claims of teams through the same reads and writes. `offers` serves the links.
 mod bind;
 mod bindings;
 mod claims;
@@ -12,6 +12,7 @@ mod expiry;
 mod follow;
 mod leftovers;
 mod local;
+mod offers;
 mod preview;
 mod rounds;
 pub(super) mod selection;
@@ -75,16 +76,14 @@ impl BucketSharing {
             Request::ConfigureDefaults { peers, windows, flows } => {
                 self.run(Input::Scopes(peers, windows, Some(flows))).await
             }
+            Request::Offer { bucket, terms, unless } => offers::offer(&self.rounds, &bucket, &terms, unless).await,
+            Request::MergeOffer { bucket, terms, offer } => {
+                Box::pin(offers::merge(&self.rounds, &bucket, &terms, offer)).await
+            }
             _ if !self.rounds.state.lock().is_configured => Ok(Response::Unconfigured),
             Request::Settings { bucket } => {
                 let local = local::Local::read(&self.rounds.handler, &bucket).await?;
                 self.rounds.case(local).settings().map(Response::Settings)
-            }
-            Request::Keep { bucket } => self.keep_setting(&bucket).await,
-            Request::MergeKeep { bucket, theirs, may_shorten } => {
-                let buckets = &self.rounds.handler.objects.buckets;
-                Box::pin(buckets.merge_keep_setting(&bucket, &theirs, may_shorten)).await?;
-                self.keep_setting(&bucket).await
             }
             Request::Resolve { bucket, merge_with } => self.run(Input::Resolve { bucket, merge_with }).await,
             Request::Restore { bucket, peer, origin } => self.run(Input::Restore { bucket, peer, origin }).await,
@@ -123,14 +122,6 @@ impl BucketSharing {
                 self.clear(&peer, &buckets, is_sending, wait_millis).await
             }
         }
-    }
-
-    /// Returns what a bucket keeps, once its windows reflect that.
-    async fn keep_setting(&self, bucket: &str) -> Result<Response, Error> {
-        if self.rounds.has_work() {
-            self.run(Input::Nothing).await?;
-        }
-        Ok(Response::Keep(self.rounds.handler.objects.buckets.stored_bucket(bucket).await?.keep_setting()))
     }
 
     /// Runs a round. It finishes even if the caller goes away, because it has taken its work from the queues.

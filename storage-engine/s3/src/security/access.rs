@@ -586,7 +586,7 @@ impl Authorizer {
         let verdict = access::decide(&request, terms);
         let is_of_object = action::is_of_object(action) && need.key.is_some();
         let of_user = user.iter().flat_map(|user| user.policies.iter().chain(&user.session)).map(|named| &named.policy);
-        let reads_tags = is_of_object && of_user.chain(terms.policy).any(Policy::reads_tags);
+        let reads_tags = is_of_object && of_user.chain(terms.policies()).any(Policy::reads_tags);
         // The decision depends on the object if a policy tests its tags, or if only its ACL could still allow the request.
         let depends_on_object = reads_tags || is_of_object && verdict == Verdict::NothingGrants;
         if !depends_on_object {

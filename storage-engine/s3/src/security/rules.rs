@@ -9,7 +9,8 @@ use s3s::{S3Result, s3_error};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_core::access::{AccessSettings, Acl, Lists, Owner, Ownership, Policy, User, acl};
+use storage_core::access::{AccessSettings, Acl, ForeignPolicy, Lists, Owner, Ownership, Policy, User, acl};
+use storage_core::restrictions::{Kind, Restriction};
 use storage_core::team_buckets::Team;
 use storage_model::record::BucketId;
 use storage_object::bucket::CACHED_BUCKETS_MAX;
@@ -23,6 +24,8 @@ use tokio::sync::watch;
 pub struct BucketRules {
     name: String,
     pub policy: HeldPolicy,
+    /// The `Deny` statements that other sites have set.
+    foreign: Vec<ForeignPolicy>,
     /// The user who created the bucket, if recorded.
     pub owner: Option<String>,
     /// The team to which the bucket belongs.
@@ -30,6 +33,7 @@ pub struct BucketRules {
     pub ownership: Ownership,
     /// The bucket's ACL, if one was ever set.
     pub acl: Option<Acl>,
+    /// The public access block, together with those of other sites.
     pub block: PublicAccessBlockConfiguration,
     /// The key prefix of each request metrics filter, by filter ID.
     pub counted: BTreeMap<String, String>,
@@ -98,7 +102,8 @@ impl BucketRules {
             of_object: object,
             ignore_public: self.block.ignore_public_acls == Some(true),
         };
-        Ok(AccessSettings { policy, owner: self.owner.as_deref(), lists: self.has_lists().then_some(lists) })
+        let lists = self.has_lists().then_some(lists);
+        Ok(AccessSettings { policy, foreign: &self.foreign, owner: self.owner.as_deref(), lists })
     }
 }
 
@@ -131,6 +136,7 @@ impl KnownRules {
         BucketRules {
             name: name.to_owned(),
             policy: HeldPolicy::None,
+            foreign: Vec::new(),
             owner: None,
             team: None,
             ownership: Ownership::Enforced,
@@ -164,7 +170,16 @@ impl KnownRules {
         // Site replication can change the owner, so it must be read after the generation too.
         let owner = roster.recreated.owner(&Box::pin(objects.buckets.bucket_to_read(name)).await?);
         let text = |kind| Box::pin(roster.recreated.read(objects, name, kind));
-        let block = text(DocumentKind::PublicAccess).await?.and_then(|text| from_xml(&text).ok());
+        let mut block: PublicAccessBlockConfiguration =
+            text(DocumentKind::PublicAccess).await?.and_then(|text| from_xml(&text).ok()).unwrap_or_default();
+        let mut foreign = Vec::new();
+        for entry in Box::pin(objects.buckets.restrictions_in_force(name)).await? {
+            match entry.restriction.kind {
+                Kind::Deny => foreign.extend(ForeignPolicy::parse(&entry.restriction)),
+                Kind::PublicAccessBlock => add_block(&mut block, &entry.restriction),
+                Kind::Expiry | Kind::Unknown => {}
+            }
+        }
         let policy = match text(DocumentKind::Policy).await?.map(|text| read_policy(&text, name)) {
             None => HeldPolicy::None,
             Some(Ok(policy)) => HeldPolicy::Policy(policy),
@@ -181,6 +196,7 @@ impl KnownRules {
         let rules = Arc::new(BucketRules {
             name: name.to_owned(),
             policy,
+            foreign,
             owner,
             team: Box::pin(objects.buckets.team_of(name)).await?,
             recreated: roster.recreated.clone(),
@@ -191,7 +207,7 @@ impl KnownRules {
                 Ownership::named(&name).unwrap_or(Ownership::Unsaid)
             }),
             acl: text(DocumentKind::Acl).await?.map(|text| Acl::of_text(&text)),
-            block: block.unwrap_or_default(),
+            block,
             counted: named::read(text(DocumentKind::RequestMetrics).await?.as_deref()),
         });
         let mut known = self.0.lock();
@@ -272,6 +288,16 @@ impl Known {
             self.doubtful.remove(&bucket);
         }
     }
+}
+
+/// Turns on the flags that are on in the public access block of another site.
+fn add_block(block: &mut PublicAccessBlockConfiguration, restriction: &Restriction) {
+    let theirs: PublicAccessBlockConfiguration =
+        restriction.text.as_deref().and_then(|text| from_xml(text).ok()).unwrap_or_default();
+    block.block_public_acls = block.block_public_acls.max(theirs.block_public_acls);
+    block.block_public_policy = block.block_public_policy.max(theirs.block_public_policy);
+    block.ignore_public_acls = block.ignore_public_acls.max(theirs.ignore_public_acls);
+    block.restrict_public_buckets = block.restrict_public_buckets.max(theirs.restrict_public_buckets);
 }
 
 /// Parses and validates a bucket policy.

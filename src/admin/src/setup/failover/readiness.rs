@@ -3,6 +3,7 @@
 //!
 //! Accounts are compared by salted digests. The peer receives a digest for each name, and reports only which ones differ.
 use super::ReadinessCheck;
+use super::restrictions::{self, Standing};
 use crate::setup::error::Error;
 use crate::setup::message::{Answer, Question};
 use crate::setup::replication::side::{self, Remote};
@@ -17,6 +18,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use storage_core::restrictions::Kind;
+use storage_object::DocumentKind;
 use storage_s3::provision::settings::{BucketSettings, Fingerprint, FingerprintKind};
 
 /// The maximum number of fingerprints in one request, which keeps it within the message size limit.
@@ -40,11 +43,11 @@ pub struct Readiness {
 /// A bucket, setting, user or key of this site that is missing or different at the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Gap {
-    /// The kind of item: bucket, bucket setting, user, group, policy, access key, encryption key, region, S3 domain,
-    /// certificate name, CA file, identity provider or store setting.
+    /// The kind of item: bucket, bucket setting, restriction, user, group, policy, access key, encryption key, region,
+    /// S3 domain, certificate name, CA file, identity provider or store setting.
     pub kind: String,
     pub name: String,
-    /// The bucket that the setting belongs to, if the item is a bucket setting.
+    /// The bucket that the setting belongs to, if the item is a bucket setting or a restriction.
     pub bucket: Option<String>,
     pub state: Difference,
 }
@@ -54,6 +57,7 @@ word_enum! {
     pub enum GapKind {
         Bucket = "bucket",
         BucketSetting = "bucket setting",
+        Restriction = "restriction",
         User = "user",
         Group = "group",
         Policy = "policy",
@@ -97,7 +101,7 @@ impl ReadinessCheck<'_> {
             }
             Some(_) if !is_up => found.unknown.push(format!("{peer} is unreachable")),
             Some(doc) => {
-                if tokio::time::timeout(TIMEOUT, self.find_gaps(doc, sent, &mut found)).await.is_err() {
+                if tokio::time::timeout(TIMEOUT, self.find_gaps(doc, &index, sent, &mut found)).await.is_err() {
                     found.unknown.push(format!("{peer} did not answer within {}s", TIMEOUT.as_secs()));
                 }
             }
@@ -105,7 +109,7 @@ impl ReadinessCheck<'_> {
         Ok(found)
     }
 
-    async fn find_gaps(self, peer: &PeerDoc, sent: BTreeSet<(String, String)>, found: &mut Readiness) {
+    async fn find_gaps(self, peer: &PeerDoc, index: &Index, sent: BTreeSet<(String, String)>, found: &mut Readiness) {
         let mut reported = BTreeSet::new();
         let mut add = |result: Result<Vec<Gap>, Error>| match result.map_err(|error| error.to_string()) {
             Ok(gaps) => found.gaps.extend(gaps),
@@ -117,7 +121,15 @@ impl ReadinessCheck<'_> {
             match tokio::try_join!(self.all_settings(here), self.remote_settings(peer, there)) {
                 Ok((own, theirs)) => {
                     for ((pair, own), theirs) in pairs.iter().zip(own).zip(theirs) {
-                        add(Self::pair_gaps(&peer.name, pair, own, theirs));
+                        let is_two_way = index.grant(peer, &pair.0).is_some();
+                        let standings =
+                            if is_two_way { compare_restrictions(own.as_ref(), &theirs) } else { Vec::new() };
+                        let gaps = Self::pair_gaps(&peer.name, pair, own, theirs);
+                        add(gaps.map(|gaps| with_restrictions(gaps, &pair.0, &standings)));
+                        if standings.iter().any(|(_, standing)| *standing == Standing::Unknown) {
+                            let why = "a store of an earlier release neither shares nor lists its restrictions";
+                            add(Err(Error::Unsupported(format!("bucket {} differs, and {why}", pair.0))));
+                        }
                     }
                 }
                 Err(error) => add(Err(error)),
@@ -245,6 +257,29 @@ fn bucket_gaps(bucket: &str, own: &BucketSettings, theirs: Option<&BucketSetting
     let basic = basic.into_iter().filter(|(differs, ..)| *differs).map(|(_, name, state)| (name.to_owned(), state));
     let gap = |(name, state)| Gap { kind: GapKind::BucketSetting.into(), name, bucket: Some(bucket.into()), state };
     basic.chain(differences(own, theirs)).map(gap).collect()
+}
+
+/// Compares each kind of restriction, if the bucket is in a bundled store at both sites.
+fn compare_restrictions(own: Option<&BucketSettings>, theirs: &Remote) -> Vec<(Kind, Standing)> {
+    let Remote::Shared(side) = theirs else { return Vec::new() };
+    let both = own.zip(side.bucket.as_ref()).filter(|(own, theirs)| own.owner.is_some() && theirs.owner.is_some());
+    let Some((own, theirs)) = both else { return Vec::new() };
+    DocumentKind::RESTRICTING.into_iter().map(|(kind, _)| (kind, restrictions::compare(kind, own, theirs))).collect()
+}
+
+/// Adds the restrictions that one site does not enforce, and removes the settings that have the same effect at both.
+fn with_restrictions(mut gaps: Vec<Gap>, bucket: &str, standings: &[(Kind, Standing)]) -> Vec<Gap> {
+    for &(kind, standing) in standings {
+        match standing {
+            Standing::Equal { is_whole_setting: true } => gaps.retain(|gap| gap.name != kind.setting()),
+            Standing::Differs(state) => {
+                let (name, bucket) = (kind.name().into(), Some(bucket.into()));
+                gaps.push(Gap { kind: GapKind::Restriction.into(), name, bucket, state });
+            }
+            Standing::Equal { .. } | Standing::Unknown => {}
+        }
+    }
+    gaps
 }
 
 fn kind_of(kind: FingerprintKind) -> GapKind {

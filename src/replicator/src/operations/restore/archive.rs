@@ -8,7 +8,7 @@ use isthmus_backend::{Error, Store};
 use std::sync::Arc;
 use storage_core::lifecycle::{Lifecycle, midnight_after};
 use storage_model::version::Version;
-use storage_object::DocumentKind;
+use storage_object::AppliedLifecycle;
 
 /// Whether this site's clients could read an object at the restored time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,10 +43,8 @@ impl Merger {
             Err(Error::NoSuchBucket(_)) => Vec::new(),
             found => found?.documents,
         };
-        let rules = documents
-            .iter()
-            .find(|it| it.kind == DocumentKind::Lifecycle && midnight_after(it.stamp.hlc.millis(), 1) <= to)
-            .and_then(|it| Lifecycle::parse(it.text.as_deref()?).ok());
+        let AppliedLifecycle { rules, changed } = AppliedLifecycle::of(&documents).unwrap_or_default();
+        let rules = rules.filter(|_| changed.is_some_and(|it| midnight_after(it.hlc.millis(), 1) <= to));
 
         let knowledge = Knowledge { to, is_complete: since.is_some_and(|since| since <= to), rules };
         Ok(Merger { store, bucket: bucket.into(), knowledge })

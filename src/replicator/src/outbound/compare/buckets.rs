@@ -1,11 +1,13 @@
 //! Checks that a link's source and destination buckets are compatible, reports mismatches as
 //! conditions, and replicates bucket configuration if the rule enables that. A blocking condition pauses the link. The
-//! same exchange carries the change feed positions used to detect data loss (`outbound/refill.rs`).
+//! same exchange carries the change feed positions used to detect data loss (`outbound/refill.rs`). Each check ends with
+//! an exchange of the stores' offers, if one is due (`outbound/offers.rs`).
 //!
 //! One cancel-safe task runs per link, and `schedule.rs` says when it checks.
 //! `inbound/receive/bucket.rs` is the peer's side.
 use super::schedule::{PEER_TIMEOUT, Schedule};
 use super::verify::Comparison;
+use crate::outbound::offers::Courier;
 use crate::outbound::refill::{Losses, Refill};
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::push::{Route, consumer_name, link_name};
@@ -34,6 +36,7 @@ pub struct BucketWatcher {
     pub show: watch::Sender<Vec<ConditionReport>>,
     /// The site's data loss and resync state.
     pub refill: Arc<Refill>,
+    pub(crate) courier: Arc<Courier>,
 }
 
 /// The bucket configurations last sent over a connection, and why the peer refused any of them.
@@ -89,6 +92,9 @@ impl BucketWatcher {
                     has_changed
                 });
             }
+            if !Box::pin(self.exchange_offers(&link)).await {
+                checked.settled = None;
+            }
             drop(turn);
 
             let follows_updates = schedule.follows_updates();
@@ -98,6 +104,18 @@ impl BucketWatcher {
                 Ok(()) = connection.changed() => {}
                 changed = links.changed() => if changed.is_err() { return },
             }
+        }
+    }
+
+    /// Exchanges the stores' offers if this process pushes the link. Returns `false` if that must be repeated.
+    async fn exchange_offers(&self, link: &Comparison) -> bool {
+        let is_owned = link.watch.route.borrow().is_some();
+        let far_end = link.watch.far_end.borrow().clone();
+        match far_end {
+            Some(FarEnd::Site(connection)) if is_owned => {
+                self.courier.exchange(&connection, &link.bucket, &link.peer_bucket).await
+            }
+            _ => true,
         }
     }
 

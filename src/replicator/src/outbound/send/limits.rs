@@ -4,6 +4,7 @@
 use super::copy_order::CopyOrder;
 use super::open_reads::OpenReads;
 use super::order::LinkOrder;
+use crate::outbound::offers::Courier;
 use crate::sharing::members::clearance::Clearance;
 use futures::StreamExt;
 use isthmus_link::token_bucket::{Class, TokenBucket};
@@ -135,6 +136,8 @@ pub struct LinkLimits {
     pub(crate) order: Arc<LinkOrder>,
     /// Holds versions back until the peer has the settings of their bucket.
     pub(crate) clearance: Option<Arc<Clearance>>,
+    /// Holds versions back until the peer enforces the restrictions of their bucket.
+    pub(crate) courier: Option<Arc<Courier>>,
     /// Bodies that are charged in advance take turns. Otherwise all would finish waiting together, and be sent as one burst.
     advance_turn: Arc<tokio::sync::Mutex<()>>,
     /// One version of the link waits for a transfer slot at a time, so that its backlog does not delay other links.
@@ -189,6 +192,7 @@ impl SiteLimits {
             copies: Arc::default(),
             order: Arc::default(),
             clearance: None,
+            courier: None,
             advance_turn: Arc::default(),
             transfer_turn: Arc::default(),
         }

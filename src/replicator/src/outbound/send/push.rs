@@ -188,6 +188,11 @@ impl Route {
             return Pushed::Failed(Failure::PeerGone);
         }
         let turn = self.limits.copies.turn(&version).await;
+        if let Some(courier) = &self.limits.courier
+            && !Box::pin(courier.clear(connection, &self.bucket, &self.peer_bucket)).await
+        {
+            return Pushed::Failed(Failure::PeerGone);
+        }
         if let Some(clearance) = &self.limits.clearance
             && clearance.applies(&self.id, &self.bucket)
             && let Some(pushed) = Box::pin(self.offer(clearance, connection, settings, &version, passage)).await

@@ -8,6 +8,7 @@ use isthmus_journal::LinkId;
 use isthmus_report::site_replication::MemberState;
 use isthmus_rule::derived::is_derived;
 use isthmus_rule::rule_window::Applied;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -120,6 +121,14 @@ impl Members {
     /// Whether a bucket has the same expiry rules here and at a peer.
     pub(crate) fn shares_expiry(&self, peer: &str, bucket: &str) -> bool {
         self.binding(peer, bucket).is_some_and(|it| it.sends && it.receives && it.shares_settings)
+    }
+
+    /// Returns the IDs of the sites at which a bucket has the same settings as here.
+    pub(crate) fn sites_with_same_settings(&self, bucket: &str) -> BTreeSet<String> {
+        BTreeSet::from_iter(self.select(|member, known| {
+            let binding = known.buckets.as_ref()?.buckets.get(bucket)?.binding.as_ref()?;
+            (binding.sends && binding.receives && binding.shares_settings).then(|| member.site_id.clone())
+        }))
     }
 
     pub(crate) fn binding(&self, peer: &str, bucket: &str) -> Option<Binding> {

@@ -84,7 +84,10 @@ impl Remover<'_> {
         // A noncurrent version is due so many days after the midnight that follows its successor.
         let days = due.rule.and_then(|rule| rules.rules[rule].noncurrent).map_or(0, |limit| limit.days);
         let hidden_by = Hlc::from_millis(due.at.millis().saturating_sub(u64::from(days) * DAY_MILLIS));
-        let removed = self.try_to_remove(bucket, rules, floors, due, Keeping::SinceHidden(hidden_by)).await;
+        // No other site may destroy at once what this one has kept for long.
+        let is_from_peer = due.rule.is_some_and(|rule| rules.rules[rule].is_from_peer);
+        let keeping = if is_from_peer { Keeping::FromNow } else { Keeping::SinceHidden(hidden_by) };
+        let removed = self.try_to_remove(bucket, rules, floors, due, keeping).await;
         let removed = removed.or_else(Removed::after).unwrap_or_else(|err| {
             worker::fail(
                 "Expiration of a version failed and will be retried.",

@@ -34,13 +34,13 @@ impl Unconfigured {
 }
 
 impl Buckets {
-    /// Whether the bucket is known never to have had tags, CORS or lifecycle rules.
+    /// Whether the bucket is known never to have had tags, CORS, lifecycle rules or the restrictions of other sites.
     pub(crate) fn is_unconfigured(&self, bucket: BucketId) -> bool {
         self.unconfigured.contains(bucket)
     }
 
-    /// Lists at least those buckets that have this type of configuration. A history window counts as a lifecycle
-    /// configuration.
+    /// Lists at least those buckets that have this type of configuration. A history window and the restrictions of
+    /// other sites count as a lifecycle configuration.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the buckets cannot be listed.
@@ -75,7 +75,8 @@ async fn configured(system: &SystemObjects, kind: DocumentKind) -> Result<BTreeS
 
 fn bucket_of(key: &str, kind: DocumentKind) -> Option<BucketId> {
     let (id, name) = key.strip_prefix(PREFIX)?.split_once('/')?;
-    Uuid::try_parse(id).ok().filter(|_| name == kind.name()).map(BucketId)
+    let may_have_expiry = kind == DocumentKind::Lifecycle && name == DocumentKind::Restrictions.name();
+    Uuid::try_parse(id).ok().filter(|_| name == kind.name() || may_have_expiry).map(BucketId)
 }
 
 #[cfg(test)]

@@ -8,10 +8,11 @@ use super::configured::PREFIX;
 use crate::metadata::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::{Bucket, Error};
 use std::collections::BTreeMap;
+use storage_core::restrictions::{Entry, Received};
 use storage_core::shared_buckets::entry::Register;
 use storage_model::record::BucketId;
 use storage_model::version::{Hlc, Order, Origin, Stamp};
-pub use storage_protocol::bucket_document::{BucketDocument, DocumentKind, TEXT_BYTES_MAX};
+pub use storage_protocol::bucket_document::{AppliedLifecycle, BucketDocument, DocumentKind, TEXT_BYTES_MAX};
 
 /// Computes the new text of a bucket configuration from the old text. `None` means that it is not set.
 pub type EditText<'a> = &'a (dyn Fn(Option<&str>) -> Option<String> + Sync);
@@ -21,6 +22,8 @@ pub struct StoredDocument {
     pub document: BucketDocument,
     /// The value as a peer sent it, if it names users. A local write removes it.
     pub as_sent: Option<Register>,
+    /// Whether its restrictions apply at the bucket's other sites. Those of an earlier release and of a one-time copy do not.
+    pub is_for_peers: bool,
     /// Identifies this state of the system object, for compare-and-set.
     pub order: Order,
 }
@@ -29,12 +32,14 @@ impl StoredDocument {
     pub(super) fn read(kind: DocumentKind, held: SystemDocument) -> Result<StoredDocument, Error> {
         let as_sent = held.content.fields.get(AS_SENT).map(|json| serde_json::from_str::<Register>(json)).transpose();
         let as_sent = as_sent.map_err(|_| Error::Corrupt(format!("cannot decode system object {}", held.key)))?;
-        Ok(StoredDocument { document: read(kind, &held)?, as_sent, order: held.order })
+        let is_for_peers = held.content.fields.contains_key(FOR_PEERS);
+        Ok(StoredDocument { document: read(kind, &held)?, as_sent, is_for_peers, order: held.order })
     }
 }
 
 /// The names of the fields in a configuration's system object.
 const AS_SENT: &str = "as_sent";
+const FOR_PEERS: &str = "for_peers";
 const TEXT: &str = "text";
 const HLC: &str = "hlc";
 const ORIGIN: &str = "origin";
@@ -60,7 +65,25 @@ impl Buckets {
         self.bucket_document_of(&self.bucket_to_read(bucket).await?, kind).await
     }
 
-    /// Returns all replicated configurations of a bucket that were ever set, including deleted ones.
+    /// Returns the restrictions of other sites that are in force in a bucket.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    pub async fn restrictions_in_force(&self, bucket: &str) -> Result<Vec<Entry>, Error> {
+        let received = Received::parse(self.bucket_document(bucket, DocumentKind::Restrictions).await?.as_deref());
+        let mut in_force = Vec::new();
+        if received.entries().is_empty() {
+            return Ok(in_force);
+        }
+        for (kind, own_kind) in DocumentKind::RESTRICTING {
+            let written = self.stamped_document(bucket, own_kind).await?.map(|own| own.stamp.hlc.bits());
+            let entries = received.entries().iter().filter(|it| it.restriction.kind == kind && it.is_in_force(written));
+            in_force.extend(entries.cloned());
+        }
+        Ok(in_force)
+    }
+
+    /// Returns the configurations of a bucket that the replicator reads, including deleted ones.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -70,7 +93,7 @@ impl Buckets {
         if self.unconfigured.contains(bucket.id) {
             return Ok(all);
         }
-        for kind in DocumentKind::ALL.into_iter().filter(|kind| kind.is_replicated()) {
+        for kind in DocumentKind::ALL.into_iter().filter(|kind| kind.is_for_replicator()) {
             all.extend(self.bucket_document_of(&bucket, kind).await?);
         }
         self.unconfigured.set(bucket.id, all.is_empty());
@@ -102,12 +125,35 @@ impl Buckets {
         kind: DocumentKind,
         edit: EditText<'_>,
     ) -> Result<(), Error> {
+        self.edit_document(bucket, kind, edit, true).await
+    }
+
+    /// Sets a one-time copy of another site's configuration. It restricts no other site, or it would outlast the original there.
+    ///
+    /// # Errors
+    /// As [`Self::set_bucket_document`].
+    pub async fn copy_bucket_document(
+        &self,
+        bucket: &str,
+        kind: DocumentKind,
+        text: Option<String>,
+    ) -> Result<(), Error> {
+        self.edit_document(bucket, kind, &|_| text.clone(), false).await
+    }
+
+    async fn edit_document(
+        &self,
+        bucket: &str,
+        kind: DocumentKind,
+        edit: EditText<'_>,
+        is_for_peers: bool,
+    ) -> Result<(), Error> {
         let write = |held: Option<&BucketDocument>| {
             let above = held.map_or(Hlc::ZERO, |held| held.stamp.hlc);
             let stamp = Stamp::new(self.system.sets.clock.stamp(above), self.system.origin.clone());
             Some(BucketDocument { kind, stamp, text: edit(held.and_then(|held| held.text.as_deref())) })
         };
-        self.change_document(bucket, kind, &write).await.map(|_| ())
+        self.change_document(bucket, kind, &write, is_for_peers).await.map(|_| ())
     }
 
     /// Merges a bucket configuration from another site with the local one: the last writer wins. Returns whether the
@@ -121,7 +167,7 @@ impl Buckets {
         }
         let write =
             |held: Option<&BucketDocument>| held.is_none_or(|held| document.wins_over(held)).then(|| document.clone());
-        self.change_document(bucket, document.kind, &write).await
+        self.change_document(bucket, document.kind, &write, true).await
     }
 
     /// Replaces a bucket configuration with the result of `change`, unless that is `None`. Returns whether it was
@@ -131,6 +177,7 @@ impl Buckets {
         name: &str,
         kind: DocumentKind,
         change: &(dyn Fn(Option<&BucketDocument>) -> Option<BucketDocument> + Sync),
+        is_for_peers: bool,
     ) -> Result<bool, Error> {
         let bucket = self.bucket_by_name(name).await?;
         for _ in 0..RACES_MAX {
@@ -144,7 +191,7 @@ impl Buckets {
                 return Err(Error::Invalid(why));
             }
             let seen = held.map(|(_, order)| order);
-            match self.swap_bucket_document(&bucket, &document, None, seen.as_ref()).await {
+            match self.swap_configuration(&bucket, &document, None, is_for_peers, seen.as_ref()).await {
                 Err(err) if is_race(&err) => {}
                 Err(err) => return Err(err),
                 Ok(()) => return self.confirm_bucket(&bucket).await.map(|()| true),
@@ -184,16 +231,33 @@ impl Buckets {
         as_sent: Option<&Register>,
         seen: Option<&Order>,
     ) -> Result<(), Error> {
-        if document.kind.is_replicated() {
+        self.swap_configuration(bucket, document, as_sent, true, seen).await
+    }
+
+    /// Gives a bucket that is created again a configuration exactly as it was.
+    pub(crate) async fn revive_document(&self, bucket: &Bucket, stored: &StoredDocument) -> Result<(), Error> {
+        self.swap_configuration(bucket, &stored.document, stored.as_sent.as_ref(), stored.is_for_peers, None).await
+    }
+
+    async fn swap_configuration(
+        &self,
+        bucket: &Bucket,
+        document: &BucketDocument,
+        as_sent: Option<&Register>,
+        is_for_peers: bool,
+        seen: Option<&Order>,
+    ) -> Result<(), Error> {
+        if document.kind.is_for_replicator() {
             self.unconfigured.set(bucket.id, false);
         }
         Box::pin(self.keep_document(bucket, document.kind, document.stamp.hlc)).await?;
 
         let mut content = write(document);
         content.fields.extend(as_sent.map(|value| (AS_SENT.to_owned(), serde_json::json!(value).to_string())));
+        content.fields.extend(is_for_peers.then(|| (FOR_PEERS.to_owned(), String::new())));
         let _changing = self.system.sets.activity.changing(&bucket.name);
         let swapped = self.system.swap_document(&key(bucket.id, document.kind), seen, Some(&content)).await;
-        if document.kind == DocumentKind::Lifecycle {
+        if matches!(document.kind, DocumentKind::Lifecycle | DocumentKind::Restrictions) {
             self.lifecycles.forget(bucket.id);
         }
         swapped.map(drop)
@@ -269,6 +333,22 @@ mod tests {
             objects.buckets.set_bucket_document("abc", DocumentKind::Tags, huge).await,
             Err(Error::Invalid(_))
         );
+    }
+
+    #[tokio::test]
+    async fn neither_a_copy_nor_a_configuration_of_an_earlier_release_is_for_peers_until_it_is_set_again() {
+        let objects = Set::new().start();
+        let bucket = objects.buckets.create_bucket("abc", Versioning::Enabled).await.unwrap();
+        let is_for_peers =
+            async || objects.buckets.stored_documents(bucket.id).await.unwrap()[&DocumentKind::Cors].is_for_peers;
+
+        let earlier = write(&written(10, "a", Some("a10")));
+        objects.system.put_document(&key(bucket.id, DocumentKind::Cors), &earlier).await.unwrap();
+        assert!(!is_for_peers().await);
+        objects.buckets.set_bucket_document("abc", DocumentKind::Cors, Some("a10".into())).await.unwrap();
+        assert!(is_for_peers().await);
+        objects.buckets.copy_bucket_document("abc", DocumentKind::Cors, Some("copy".into())).await.unwrap();
+        assert!(!is_for_peers().await);
     }
 
     #[tokio::test]

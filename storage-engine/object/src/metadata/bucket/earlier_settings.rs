@@ -24,8 +24,8 @@ const UNSET: &str = "unset";
 const COPIES_MAX: usize = 100;
 
 /// The configurations with which a mistake or an intruder would expose or delete the restored objects too.
-pub(crate) const RISKY: [DocumentKind; 4] =
-    [DocumentKind::Policy, DocumentKind::Acl, DocumentKind::Lifecycle, DocumentKind::Cors];
+pub(crate) const RISKY: [DocumentKind; 5] =
+    [DocumentKind::Policy, DocumentKind::Acl, DocumentKind::Lifecycle, DocumentKind::Cors, DocumentKind::Restrictions];
 
 /// A setting that has changed since an earlier time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -109,13 +109,19 @@ impl Buckets {
         swapped.map(drop)
     }
 
-    /// Merges what a peer's copy of a bucket keeps. It writes nothing if that adds nothing.
-    pub async fn merge_keep_setting(&self, name: &str, theirs: &KeepSetting, may_shorten: bool) -> Result<(), Error> {
+    /// Merges what a peer's copy of a bucket keeps, where that keeps more. `source` is the peer's site if it is a one-way source.
+    pub async fn merge_keep_setting(
+        &self,
+        name: &str,
+        theirs: &KeepSetting,
+        source: Option<&str>,
+    ) -> Result<(), Error> {
         for _ in 0..RACES_MAX {
             let held = self.stored_bucket(name).await?;
             let before = held.sharing.as_deref().cloned().unwrap_or_else(|| Sharing::alone(&held.bucket));
             let (mut bucket, mut sharing) = (held.bucket.clone(), before.clone());
-            sharing.merge_keep_setting(&mut bucket, theirs, may_shorten);
+            sharing.merge_keep_setting(&mut bucket, theirs, false);
+            sharing.versioning_sources.extend(source.filter(|_| theirs.is_versioning_requested).map(String::from));
             if bucket == held.bucket && sharing == before {
                 return Ok(());
             }

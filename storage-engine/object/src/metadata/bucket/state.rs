@@ -101,6 +101,9 @@ pub struct Sharing {
     /// The length that this site's resources last gave the bucket by name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub declared_days: Option<u32>,
+    /// The one-way sources at which versioning was asked for. Each gets that back after it has lost its data.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub versioning_sources: BTreeSet<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<Team>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -35,6 +35,7 @@ pub fn of_configuration(kind: DocumentKind, text: &str) -> Option<(&'static str,
             ("inventories", without_nested_fields(parsed(), &["author", "destination_id", "written_millis"]))
         }
         DocumentKind::RequestMetrics => ("request metrics", parsed()),
+        DocumentKind::Restrictions => return None,
     };
     (value != json!({})).then(|| (name, of(&value)))
 }

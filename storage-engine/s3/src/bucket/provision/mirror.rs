@@ -41,7 +41,7 @@ pub(super) async fn apply(handler: &S3Handler, wanted: &BucketMirror) -> Result<
         let held = if existing.is_some() { objects.buckets.bucket_document(name, kind).await? } else { None };
         changed.extend((held != text).then_some((kind, text)));
     }
-    setting::write(handler, existing, bucket, changed).await?;
+    setting::write(handler, existing, bucket, changed, false).await?;
     if handler.events.rules(objects, name).await? != notifications {
         handler.events.set_rules(objects, name, &notifications).await?;
     }

@@ -3,7 +3,7 @@
 //! They are sent as JSON over the private API, so every field has a default and must never be renamed.
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The settings of one bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -33,6 +33,21 @@ pub struct BucketSettings {
     /// the configuration's digest, because that must equal the digest of those releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transition_minimum: Option<String>,
+    /// The restrictions that are in force, by the name of their setting. External stores and earlier releases do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restrictions: Option<BTreeMap<String, Restrictions>>,
+}
+
+/// The digests of a bucket's `Deny` statements, of the flags of its public access block, or of its expiry rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Restrictions {
+    /// Those of the site's own setting.
+    pub own: BTreeSet<String>,
+    /// Those from other sites.
+    pub received: BTreeSet<String>,
+    /// Whether the site's own setting has more than restrictions.
+    pub has_local_parts: bool,
 }
 
 impl BucketSettings {

@@ -7,11 +7,12 @@ use crate::handler::S3Handler;
 use anyhow::{Context, bail, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_core::lifecycle::{Lifecycle, history_bound};
+use storage_core::lifecycle::history_bound;
+use storage_core::restrictions::Received;
 use storage_core::seal::KeyError;
 use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
 use storage_core::shared_buckets::merge::{self, Step, Usage};
-use storage_core::shared_buckets::notice::{Notice, Obstacle};
+use storage_core::shared_buckets::notice::{Consent, Notice, Obstacle};
 use storage_core::shared_buckets::scope::{self, Rejection, Scope};
 use storage_core::shared_buckets::{Effective, Flows, KeepSetting, Source, Subject, Windows};
 use storage_core::team_buckets::{ClassTerms, Classes};
@@ -19,7 +20,7 @@ use storage_model::version::Hlc;
 use storage_object::audit::deletes::DeleteAuthor;
 use storage_object::bucket::state::Sharing;
 use storage_object::system::document::{RACES_MAX, is_race};
-use storage_object::{Bucket, DocumentKind, Error, ListQuery, Versioning};
+use storage_object::{AppliedLifecycle, Bucket, Error, ListQuery, Versioning};
 
 /// The steps that one peer can cause: tombstones, a deletion and a creation.
 const STEPS_PER_PEER: usize = 3;
@@ -145,9 +146,9 @@ impl Case {
         let (shared, held) = found.ok_or_else(|| Error::NoSuchBucket(local.name.clone()))?;
         let mut effective = self.effective(&held.bucket, &local.sharing().cloned().unwrap_or_default(), shared);
 
-        let text = local.stored.documents.get(&DocumentKind::Lifecycle).and_then(|it| it.document.text.as_deref());
+        let documents = Vec::from_iter(local.stored.documents.values().map(|it| it.document.clone()));
         // The lifecycle worker reports rules that cannot be parsed. They must not hide the recovery window.
-        let rules = text.and_then(|text| Lifecycle::parse(text).ok()).unwrap_or_default();
+        let rules = AppliedLifecycle::of(&documents).unwrap_or_default().rules.unwrap_or_default();
         if let Some((days, id)) = history_bound(&rules) {
             effective.history_days = Some(days);
             effective.history_source = Source::LifecycleRule(id.into());
@@ -315,7 +316,26 @@ impl Case {
             };
             self.peers[index].obstacle = obstacle;
         }
-        self.apply_scopes(handler).await
+        Ok(self.apply_scopes(handler).await? || self.end_routes(handler).await?)
+    }
+
+    /// Whether this site both sends the bucket to a peer and receives it.
+    fn is_two_way(&self, peer: &str) -> bool {
+        let agreed = self.peers.iter().find(|it| it.name == peer).map_or(Consent::default(), |it| {
+            let ours = self.notice(it);
+            it.theirs.as_deref().map_or(ours.consent, |theirs| ours.agreed(theirs))
+        });
+        self.flows.as_ref().is_some_and(|flows| flows.directions(peer, &self.local.name, true, agreed) == (true, true))
+    }
+
+    /// Leaves behind the restrictions that have come through former peers, and returns whether there were any.
+    async fn end_routes(&self, handler: &S3Handler) -> Result<bool, Error> {
+        if !self.local.received().entries().iter().any(|entry| entry.route.is_some()) {
+            return Ok(false);
+        }
+        let now = handler.objects.clock.present();
+        let change = |received: &mut Received| received.keep_routes(|peer| self.is_two_way(peer), now);
+        Box::pin(self.local.change_received(handler, &change)).await
     }
 
     /// Gives a selected bucket its identity, versioning and history window, and releases any other. A recovery window
@@ -437,7 +457,8 @@ async fn has_versions(handler: &S3Handler, name: &str) -> Result<bool, Error> {
     Ok(!Box::pin(handler.objects.reader.list(name, any)).await?.entries.is_empty())
 }
 
-fn record(handler: &S3Handler, peer: &str, change: String) {
+/// Logs and audits a peer's change.
+pub fn record(handler: &S3Handler, peer: &str, change: String) {
     tracing::info!(peer, change, "Applied a peer's change to a bucket.");
     handler.objects.audit.audit_changes(&format!("peer {peer}"), vec![change]);
 }

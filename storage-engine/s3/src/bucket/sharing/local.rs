@@ -4,6 +4,7 @@ use crate::bucket::{inventory, setting};
 use crate::handler::S3Handler;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use storage_core::restrictions::Received;
 use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
 use storage_core::shared_buckets::notice::Notice;
 use storage_object::bucket::sharing::StoredName;
@@ -51,6 +52,33 @@ impl Local {
     /// Whether the bucket has an explicit recovery window, and so takes the permanent deletes of its peers.
     pub fn is_recoverable(&self) -> bool {
         self.sharing().is_some_and(Sharing::has_explicit_window)
+    }
+
+    /// Returns the restrictions that the bucket has from other sites.
+    pub fn received(&self) -> Received {
+        Received::parse(
+            self.stored.documents.get(&DocumentKind::Restrictions).and_then(|it| it.document.text.as_deref()),
+        )
+    }
+
+    /// Changes the restrictions from other sites, and returns whether that took a write.
+    pub async fn change_received(
+        &self,
+        handler: &S3Handler,
+        change: &(dyn Fn(&mut Received) + Sync),
+    ) -> Result<bool, Error> {
+        let changed = |mut received: Received| {
+            change(&mut received);
+            received
+        };
+        let before = self.received();
+        if changed(before.clone()) == before {
+            return Ok(false);
+        }
+
+        let edit = |held: Option<&str>| Some(changed(Received::parse(held)).to_text());
+        Box::pin(handler.book.change(&handler.objects, &self.name, DocumentKind::Restrictions, &edit)).await?;
+        Ok(true)
     }
 
     /// Returns the bucket's record of being shared, if it has ever been.

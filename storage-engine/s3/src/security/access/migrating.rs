@@ -50,6 +50,6 @@ impl Sender {
         let user = self.user.as_deref();
         let Ok(terms) = self.rules().and_then(|rules| rules.terms(user, None)) else { return false };
         let of_user = user.iter().flat_map(|user| user.policies.iter().chain(&user.session)).map(|named| &named.policy);
-        !of_user.chain(terms.policy).any(Policy::reads_tags) && self.may(action, bucket, key).is_ok()
+        !of_user.chain(terms.policies()).any(Policy::reads_tags) && self.may(action, bucket, key).is_ok()
     }
 }
