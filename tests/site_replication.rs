@@ -10,6 +10,7 @@ pub mod outages;
 pub mod receiving;
 pub mod relays;
 pub mod replication_calls;
+pub mod restrictions;
 pub mod revocation;
 pub mod shared_buckets;
 pub mod verdicts;

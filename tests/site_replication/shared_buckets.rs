@@ -5,6 +5,7 @@ mod conflicts;
 mod earlier_history;
 mod expiry;
 mod keeping;
+mod offers;
 mod power_cuts;
 mod settings;
 mod simulation;

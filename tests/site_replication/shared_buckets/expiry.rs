@@ -7,15 +7,15 @@ use storage_core::shared_buckets::{Request, Response, Scope};
 use storage_object::{DocumentKind, Expirer, NewObject};
 use test_support::pair::body;
 
-const DAY_MILLIS: u64 = 86_400_000;
+pub(super) const DAY_MILLIS: u64 = 86_400_000;
 const EXPIRE: &str = "<Expiration><Days>7</Days></Expiration>";
 
-fn noncurrent(days: u32) -> String {
+pub(super) fn noncurrent(days: u32) -> String {
     format!("<NoncurrentVersionExpiration><NoncurrentDays>{days}</NoncurrentDays></NoncurrentVersionExpiration>")
 }
 
 /// Returns a configuration with one rule for each filter and its actions.
-fn rules(all: &[(&str, &str)]) -> String {
+pub(super) fn rules(all: &[(&str, &str)]) -> String {
     let rule = |(filter, actions): &(&str, &str)| {
         format!("<Rule><Status>Enabled</Status><Filter>{filter}</Filter>{actions}</Rule>")
     };
@@ -30,12 +30,12 @@ async fn store_with_window(history_days: Option<u32>) -> Store {
     fra
 }
 
-async fn put(store: &Store, key: &str) {
+pub(super) async fn put(store: &Store, key: &str) {
     Box::pin(store.objects.operations.put(BUCKET, key, NewObject::default(), body(key.to_owned()))).await.unwrap();
 }
 
 /// Applies the rules now and after these days. Returns the key of each version that still has data.
-async fn left_after(store: &Store, days: u64) -> Vec<String> {
+pub(super) async fn left_after(store: &Store, days: u64) -> Vec<String> {
     let expirer = Expirer::new(store.objects.clone());
     for millis in [0, days * DAY_MILLIS] {
         store.advance(millis);

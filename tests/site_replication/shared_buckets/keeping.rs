@@ -2,7 +2,7 @@
 use super::stores::{BUCKET, Store, everything, exchange};
 use serde_json::json;
 use storage_core::shared_buckets::{
-    BucketState, Flows, KeepSetting, NamedWindow, Overrides, Request, Response, Scope, UNLIMITED_DAYS, Windows,
+    BucketState, Flows, NamedWindow, Overrides, Request, Scope, UNLIMITED_DAYS, Windows,
 };
 use storage_object::Versioning;
 
@@ -23,7 +23,7 @@ async fn store(name: &'static str, scope: Scope) -> Store {
 }
 
 /// Returns the days of the bucket's recovery window, and those after which its old versions expire.
-async fn days(store: &Store) -> (Option<u32>, Option<u32>) {
+pub(super) async fn days(store: &Store) -> (Option<u32>, Option<u32>) {
     let held = store.objects.buckets.stored_bucket(BUCKET).await.unwrap();
     let window = held.sharing.as_ref().and_then(|sharing| sharing.recovery);
     (window.map(|it| it.days), held.history_limit().map(|it| it.days))
@@ -84,21 +84,4 @@ async fn a_copy_from_an_earlier_release_keeps_its_versions_unless_a_window_expir
         rebuilt.objects.bucket_admin.set_versioning(BUCKET, Versioning::Enabled).await.unwrap();
         assert_eq!(days(&rebuilt).await, (Some(30), None));
     }
-}
-
-#[tokio::test]
-async fn the_setting_of_a_bucket_with_a_written_rule_is_merged_on_request() {
-    let fra = Store::simulated("fra").await;
-    fra.create().await;
-    let mut flows = Flows::default();
-    flows.peers.entry("ams".into()).or_default().sent.insert(BUCKET.into());
-    fra.ask(Request::ConfigureDefaults { peers: Default::default(), windows: Windows::default(), flows }).await;
-    assert_eq!(days(&fra).await, (Some(30), Some(30)));
-
-    let mut theirs = KeepSetting { is_versioning_requested: true, ..KeepSetting::default() };
-    theirs.lengths.write("ams", Some(90), 1);
-    fra.ask(Request::MergeKeep { bucket: BUCKET.into(), theirs, may_shorten: false }).await;
-    assert_eq!(days(&fra).await, (Some(90), None));
-    let Response::Keep(ours) = fra.ask(Request::Keep { bucket: BUCKET.into() }).await else { panic!("no setting") };
-    assert_eq!((ours.is_versioning_requested, ours.lengths.minimum_days()), (true, Some(90)));
 }
