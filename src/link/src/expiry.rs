@@ -6,7 +6,7 @@ use super::current::{Cause, ComparedPair, Current, Deleter, KeyState, Mismatch, 
 use super::hiding::{Hiding, History};
 use storage_core::lifecycle::Lifecycle;
 use storage_model::version::{Birth, Hlc, Origin, Stamp, Tags, Version, VersionKind};
-use storage_protocol::bucket_document::BucketDocument;
+use storage_protocol::bucket_document::{AppliedLifecycle, BucketDocument};
 
 const DAY_MILLIS: u64 = 86_400_000;
 
@@ -53,14 +53,10 @@ impl Dispute<'_> {
 }
 
 impl SharedExpiry {
-    /// Reads a bucket's lifecycle configuration. Returns `None` if that is invalid.
-    pub fn new(document: Option<&BucketDocument>, now_millis: u64) -> Option<SharedExpiry> {
-        let rules = document.and_then(|it| it.text.as_deref()).map(Lifecycle::parse).transpose().ok()?;
-        Some(SharedExpiry {
-            rules: rules.unwrap_or_default(),
-            changed: document.map(|it| it.stamp.clone()),
-            now_millis,
-        })
+    /// Finds a bucket's own rules and those of its other sites among its configurations. Returns `None` if they are invalid.
+    pub fn new(documents: &[BucketDocument], now_millis: u64) -> Option<SharedExpiry> {
+        let AppliedLifecycle { rules, changed } = AppliedLifecycle::of(documents).ok()?;
+        Some(SharedExpiry { rules: rules.unwrap_or_default(), changed, now_millis })
     }
 
     /// Whether the present rules expire the object, with the tags that it has where it is served.

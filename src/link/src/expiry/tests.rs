@@ -39,7 +39,7 @@ fn purged(version: &Version) -> Version {
 
 fn rules(text: Option<&str>, stamp: Stamp) -> SharedExpiry {
     let document = BucketDocument { kind: DocumentKind::Lifecycle, stamp, text: text.map(String::from) };
-    SharedExpiry::new(Some(&document), NOW).unwrap()
+    SharedExpiry::new(&[document], NOW).unwrap()
 }
 
 /// Compares the key at one of the sites. Returns the site that must change, with the difference.

@@ -249,7 +249,7 @@ impl Copies {
         if self.store.external().is_some() {
             return Ok(None);
         }
-        Ok(SharedExpiry::new(document, self.clock.now_millis()))
+        Ok(SharedExpiry::new(&documents, self.clock.now_millis()))
     }
 
     /// Returns each difference, with the current versions of both sites in ascending order.
