@@ -121,6 +121,8 @@ struct Written {
     key: String,
     stored: Stored,
     is_purged: bool,
+    /// The site that had the version when the other one permanently deleted it, and must keep its data.
+    hidden_at: Option<usize>,
     was_held: bool,
     /// The site whose clients change its tag and hold. With only one, the final values are known.
     changed_at: Option<usize>,
@@ -164,7 +166,15 @@ impl World {
 
     fn note(&mut self, site: usize, key: String, stored: Stored) {
         self.log.push(format!("{site} writes {key} {:?} as {}", stored.data, stored.id));
-        self.written.push(Written { site, key, stored, is_purged: false, was_held: false, changed_at: None });
+        self.written.push(Written {
+            site,
+            key,
+            stored,
+            is_purged: false,
+            hidden_at: None,
+            was_held: false,
+            changed_at: None,
+        });
     }
 
     /// Tags, holds, releases or permanently deletes a version that the site has.
@@ -178,7 +188,9 @@ impl World {
         let may_purge = !written.was_held || written.changed_at == Some(at) && !written.stored.is_held;
         if written.stored.data.is_none() || may_purge && self.rng.chance(35) {
             versions.remove(top);
+            let is_elsewhere = self.sites[1 - at].fake().versions(&written.key).iter().any(is_copy);
             written.is_purged = true;
+            written.hidden_at = is_elsewhere.then_some(1 - at);
             return self.log.push(format!("{at} purges {}", written.stored.id));
         }
         if *written.changed_at.get_or_insert(at) != at {
@@ -285,23 +297,31 @@ impl World {
     fn check(&self, at: usize, key: &str) -> Result<()> {
         let versions = self.sites[at].fake().versions(key).clone();
         let all: Vec<&Written> = self.written.iter().filter(|written| written.key == key).collect();
-        for Written { site, stored, is_purged, was_held, .. } in all.iter().filter(|it| it.stored.data.is_some()) {
+        let purged_objects = all.iter().filter(|it| it.is_purged && it.stored.data.is_some()).count();
+        for Written { site, stored, is_purged, hidden_at, was_held, .. } in
+            all.iter().filter(|it| it.stored.data.is_some())
+        {
             let data = &stored.data;
             let copies: Vec<&Stored> = versions.iter().filter(|copy| copy.data == *data).collect();
-            ensure!(!is_purged || copies.is_empty(), "resurrected: {data:?} at {at}");
-            ensure!(*is_purged || !copies.is_empty(), "lost: {data:?} at {at}");
-            ensure!(
-                *is_purged || *site != at || copies.iter().any(|copy| copy.id == stored.id),
-                "lost: the ID of {data:?}"
-            );
-            ensure!(*was_held || copies.len() <= 1 + usize::from(*site == at), "duplicate: {data:?} at {at}");
+            if *is_purged {
+                ensure!(*hidden_at != Some(at) || !copies.is_empty(), "destroyed: {data:?} at {at}");
+                continue;
+            }
+            ensure!(!copies.is_empty(), "lost: {data:?} at {at}");
+            ensure!(*site != at || copies.iter().any(|copy| copy.id == stored.id), "lost: the ID of {data:?}");
+            // Below a cover, MinIO keeps a replica under its own ID too.
+            let keeps_original = *site == at || purged_objects > 0 && self.sites[at].fake().kind == Kind::Minio;
+            ensure!(*was_held || copies.len() <= 1 + usize::from(keeps_original), "duplicate: {data:?} at {at}");
             let is_current = |copy: &&Stored| copy.tag == stored.tag && copy.is_held == stored.is_held;
             ensure!(copies.iter().all(is_current), "diverged: the tag or hold of {data:?} at {at}");
         }
         let live = || all.iter().filter(|written| !written.is_purged).map(|written| &written.stored);
         let markers = versions.iter().filter(|stored| stored.data.is_none()).count();
         let deletes = live().filter(|stored| stored.data.is_none()).count();
-        ensure!(markers <= deletes, "duplicate: {markers} markers for {deletes} deletes of {key} at {at}");
+        ensure!(
+            markers <= deletes + purged_objects,
+            "duplicate: {markers} markers for {deletes} deletes of {key} at {at}"
+        );
         let current = versions.first().and_then(|stored| stored.data.as_ref());
         let newest = live().next_back().and_then(|stored| stored.data.as_ref());
         ensure!(current == newest, "hidden: {key} is {current:?} instead of {newest:?} at {at}");

@@ -114,6 +114,12 @@ async fn history_arrives(pair: &Pair, bucket: &str) {
         purge(&from.s3, bucket, key, &first).await;
         put_parts(&from.s3, bucket, &format!("{}/large", from.name), &[5 << 20, 12 << 20, 100]).await;
     }
+
+    // The store keeps what its peer has deleted, until its own operator frees it.
+    pair.verify(bucket).await;
+    let listed = pair.fra.s3.list_object_versions().bucket(bucket).prefix("ams/ü").send().await.unwrap();
+    let hidden = listed.versions().iter().find(|version| version.size() == Some(5)).expect("`first` is still there");
+    purge(&pair.fra.s3, bucket, "ams/ü+ %", hidden.version_id().unwrap()).await;
     pair.assert_same(bucket).await;
     let all = read(&pair.fra.s3, bucket).await;
     assert!(all.len() == 5 && all.values().all(|key| key.objects.len() == 1), "no version came back: {all:?}");

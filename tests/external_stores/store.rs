@@ -208,7 +208,12 @@ async fn a_locked_replica_is_written_again_and_can_then_be_deleted(rig: &Rig) {
     // The release of the hold and the delete arrive as one change.
     new.later_guards.join(&new.guards().hold(false, &stamp(0)));
     rig.apply(&Version { purges: purge_of(&new).purges, ..new }, "").await;
-    assert_eq!(rig.count("held").await, (1, 0));
+    assert_eq!(rig.current("held").await, "old");
+    let listed = rig.client.list_object_versions().bucket(&rig.bucket).prefix("held").send().await.unwrap();
+    for version in listed.versions() {
+        let head = rig.client.head_object().bucket(&rig.bucket).key("held").version_id(version.version_id().unwrap());
+        assert_ne!(head.send().await.unwrap().object_lock_legal_hold_status, Some(ObjectLockLegalHoldStatus::On));
+    }
 }
 
 async fn an_unseen_local_write_stays_current_and_its_hold_cancels_a_delete(rig: &Rig) {
@@ -274,7 +279,43 @@ async fn locks_are_set_and_removed_without_echoes(rig: &Rig) {
     );
     assert_eq!(rig.catalog("locked").await[0], version);
     rig.apply(&Version { purges: purge_of(&version).purges, ..version }, "").await;
-    assert_eq!(rig.count("locked").await, (0, 0));
+    assert_eq!((rig.current("locked").await.as_str(), rig.count("locked").await), ("absent", (1, 1)));
+}
+
+async fn a_permanent_delete_hides_and_destroys_nothing(rig: &Rig) {
+    let key = "withdrawn";
+    let first = Version { tags: tags("kept"), ..object(key, -40, "first") };
+    let [second, third, late] = [object(key, -30, "second"), object(key, -10, "third"), object(key, -20, "late")];
+    for (version, data) in [(&first, "first"), (&second, "second"), (&third, "third")] {
+        rig.apply(version, data).await;
+    }
+    rig.apply(&purge_of(&second), "").await;
+    assert_eq!((rig.current(key).await.as_str(), rig.count(key).await), ("third", (3, 0)));
+
+    // The response to the cover is lost, and the delete then arrives again at another replicator.
+    let withdrawal = purge_of(&third);
+    rig.proxy.set(|seen| {
+        (seen.path.ends_with("/withdrawn") && seen.method.as_str() == "PUT").then_some(Fault::LoseResponse)
+    });
+    let lost = rig.try_apply(0, &withdrawal, "").await;
+    rig.proxy.heal();
+    lost.unwrap();
+    let count = rig.count(key).await;
+    assert_eq!(rig.try_apply(1, &withdrawal, "").await.unwrap(), Applied::AlreadyPresent);
+    assert_eq!((rig.current(key).await.as_str(), rig.tag(key).await.as_str()), ("first", "kept"));
+    assert_eq!((rig.count(key).await, rig.catalog(key).await), (count, vec![first.clone()]));
+
+    rig.apply(&purge_of(&first), "").await;
+    assert_eq!((rig.current(key).await.as_str(), rig.catalog(key).await.len()), ("absent", 0));
+    rig.apply(&late, "late").await;
+    assert_eq!((rig.current(key).await.as_str(), rig.count(key).await.1), ("late", 0));
+    assert_eq!(rig.catalog(key).await, [late]);
+
+    let listed = rig.client.list_object_versions().bucket(&rig.bucket).prefix(key).send().await.unwrap();
+    for version in [first, second, third] {
+        let etag = version.birth.unwrap().etag;
+        assert!(listed.versions().iter().any(|it| it.e_tag().unwrap().contains(&etag)), "{listed:?}");
+    }
 }
 
 async fn null_versions_of_both_sites_are_kept(endpoint: &Endpoint) {
@@ -368,6 +409,7 @@ async fn scenarios(endpoint: &Endpoint) {
         Box::pin(a_marker_arrives_on_top_of_a_marker(rig)),
         Box::pin(changes_can_arrive_before_their_version(rig)),
         Box::pin(locks_are_set_and_removed_without_echoes(rig)),
+        Box::pin(a_permanent_delete_hides_and_destroys_nothing(rig)),
         Box::pin(null_versions_of_both_sites_are_kept(endpoint)),
         Box::pin(drills_use_only_their_own_bucket(rig)),
         Box::pin(a_new_bucket_gets_the_default_retention(rig)),

@@ -20,6 +20,7 @@
 extern crate isthmus_support;
 
 mod action;
+pub mod cover;
 pub mod current;
 mod event;
 mod existing;

@@ -110,7 +110,7 @@ impl Bucket<'_> {
             let (keys, has_more) = self.catalog.keys_from(&from, PAGE_ENTRIES).await?;
             for key in keys {
                 from = successor(&key.scope.key);
-                let rows = key.saved.into_values().map(|saved| saved.row);
+                let rows = key.saved.into_values().map(|saved| saved.row).filter(|row| row.is_visible());
                 let copy = rows.filter(|row| row.pending_since < before_millis).flat_map(|row| row.copies).next();
                 let Some(copy) = copy else { continue };
                 let entries = self.remote.versions_of(&key.scope.key).await?;

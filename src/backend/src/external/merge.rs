@@ -3,10 +3,12 @@
 //! A birth depends only on what the store shows, so a catalog that is built again contains the same versions.
 use super::lost_commits::{LostCommits, row_of};
 use super::row::{DOUBT_MILLIS, Intent, NULL, Row, Rows, StoredCopy, is_provisional, order_of};
+use super::write::hiding::{is_cover_of, must_delete, needed_marker, serves_deleted};
 use super::write::plan::hidden;
 use crate::s3::Identity;
 use crate::s3::headers::Attributes;
 use crate::s3::listing::Entry;
+use isthmus_link::cover::{self, MARKER};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_core::clock::DATE_AHEAD_MAX_MILLIS;
@@ -54,6 +56,9 @@ pub fn merge(rows: &mut Rows, entries: &[Entry], gone: &BTreeSet<String>, contex
             row.version.id
         } else if !entry.is_marker && entry.details.is_none() {
             continue;
+        } else if let Some(original) = covered_original(rows, entry, context) {
+            record_expected_copy(get_or_insert_row(rows, &Version::blank(&entry.key, original)), entry, context);
+            original
         } else if let Some(row) =
             rows.values_mut().find(|row| is_expected_copy(row, entry, newest_marker == Some(index), context))
         {
@@ -112,13 +117,16 @@ pub fn merge(rows: &mut Rows, entries: &[Entry], gone: &BTreeSet<String>, contex
 
 /// Whether the store's versions of a key differ from what its rows say they should be.
 pub fn is_unsettled(rows: &Rows, entries: &[Entry], now_millis: u64) -> bool {
+    let needed = needed_marker(rows, entries);
     let is_odd = |row: &Row| {
         let wanted = Attributes::of(&row.version);
         let is_outdated = |copy: &StoredCopy| {
+            if !row.version.is_live() {
+                return must_delete(&row.version, copy, needed);
+            }
             let has = &copy.attributes;
             let is_retained = [has.retention, wanted.retention].iter().flatten().any(|r| r.until_millis > now_millis);
-            !row.version.is_live()
-                || has.tags != wanted.tags
+            has.tags != wanted.tags
                 || has.is_held != wanted.is_held
                 || is_retained && !is_same_retention(has.retention, wanted.retention)
         };
@@ -126,7 +134,8 @@ pub fn is_unsettled(rows: &Rows, entries: &[Entry], now_millis: u64) -> bool {
             || row.copies.iter().filter(|copy| !copy.is_retiring).count() > 1
             || row.copies.iter().any(is_outdated)
     };
-    rows.values().any(is_odd) || !entries.is_empty() && hidden(rows, entries).is_some()
+    let serves_another = !entries.is_empty() && hidden(rows, entries).is_some();
+    rows.values().any(is_odd) || serves_another || serves_deleted(rows, entries)
 }
 
 /// Returns the version ID of an entry: the store's own if that is a UUID or `null`, and otherwise a hash of it.
@@ -168,6 +177,21 @@ fn next_stamp(version: &Version, context: &Context) -> Stamp {
     Stamp::new(Hlc::from_millis(context.now_millis).max(version.max_hlc().next()), context.origin.clone())
 }
 
+/// Returns the row to which an entry belongs, if its ID shows that the replicator has written it as a cover.
+fn covered_original(rows: &Rows, entry: &Entry, context: &Context) -> Option<VersionId> {
+    if !context.has_replicas {
+        return None;
+    }
+    if entry.is_marker {
+        return cover::date(version_id(entry), &entry.key, MARKER).map(|_| MARKER);
+    }
+    // An object gets a cover's ID only in a store that keeps its date too. This spares all other entries the search.
+    if cover::millis_in(version_id(entry)).abs_diff(entry.modified_millis) > 1000 {
+        return None;
+    }
+    rows.values().find(|row| is_cover_of(&row.version, &entry.store_id)).map(|row| row.version.id)
+}
+
 /// Returns the identity of an unexpected object if it is a replica whose row the journal has lost.
 fn lost_replica<'a>(rows: &Rows, entry: &'a Entry, context: &Context) -> Option<&'a Identity> {
     let lost = context.lost_commits.as_ref()?;
@@ -197,6 +221,7 @@ fn remove_copies(rows: &mut Rows, gone: &BTreeSet<String>, context: &Context) {
         let removed: Vec<StoredCopy> = row.copies.extract_if(.., |copy| gone.contains(&copy.store_id)).collect();
         let version = &mut row.version;
         let Some(copy) = removed.iter().find(|copy| !copy.is_retiring && version.is_live()) else { continue };
+        row.copies.iter_mut().for_each(|other| other.is_discarded = true);
         let stamp = next_stamp(version, context).removing(version);
         // The store allowed the delete, so the locks of that copy had been removed. A lock that it never had still applies.
         let guards = version.guards();
@@ -289,7 +314,7 @@ fn is_expected_copy(row: &Row, entry: &Entry, is_newest_marker: bool, context: &
 
 fn record_expected_copy(row: &mut Row, entry: &Entry, context: &Context) {
     let copy = copy_of(entry);
-    if let Some(intent) = row.intent.take() {
+    if let Some(intent) = row.intent.take().filter(|intent| intent.version.id != MARKER) {
         let mut version = intent.version;
         let stamp = next_stamp(&version, context);
         record_changes(&mut version, &Attributes::default(), &copy.attributes, &stamp);
@@ -304,7 +329,8 @@ fn record_expected_copy(row: &mut Row, entry: &Entry, context: &Context) {
 /// Whether an unexpected object is the replica that its metadata claims. CopyObject also copies that metadata, and its
 /// result is a new version.
 fn is_credible_replica(identity: &Identity, entry: &Entry, context: &Context) -> bool {
-    let has_its_id = identity.version_id == version_id(entry);
+    let id = version_id(entry);
+    let has_its_id = identity.version_id == id || cover::date(id, &entry.key, identity.version_id).is_some();
     if !is_dated_plausibly(identity, context) {
         return false;
     }

@@ -7,6 +7,7 @@ use super::notes::{LISTED, REBUILT, RESTARTED, REWOUND};
 use super::problem::{Problem, affects_one_key, busy, is_busy};
 use super::remote::PAGE_ENTRIES;
 use super::row::{Row, Rows, StoredCopy, order_of};
+use super::write::hiding::is_spare_marker;
 use super::{Depth, Purpose};
 use crate::Error;
 use crate::s3::Dialect;
@@ -14,6 +15,7 @@ use crate::s3::headers::Details;
 use crate::s3::listing::Entry;
 use crate::s3::probe::CANARY;
 use futures::future::try_join_all;
+use isthmus_link::cover::MARKER;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage_model::version::VersionId;
@@ -42,7 +44,7 @@ pub fn unlisted<'a>(rows: &'a Rows, entries: &[Entry]) -> Vec<(&'a Row, &'a Stor
 
 /// Whether a delete marker is missing from `entries`. On Ceph, only another listing can confirm that it is gone.
 pub fn lacks_marker(rows: &Rows, entries: &[Entry]) -> bool {
-    unlisted(rows, entries).iter().any(|(row, _)| row.version.is_delete_marker())
+    unlisted(rows, entries).iter().any(|(row, _)| row.version.is_delete_marker() || is_spare_marker(&row.version))
 }
 
 /// Lists a key and saves the result, waiting up to `wait` while others change it. Returns its rows and its listing.
@@ -234,9 +236,11 @@ async fn read_details(bucket: &Bucket<'_>, entry: &mut Entry, may_stay_unread: b
 /// Whether a row is a tombstone that can be removed once every consumer has delivered it. That requires a delete by the site that
 /// wrote the version, because that site would otherwise send it again.
 fn is_expired(row: &Row, is_unversioned: bool, context: &Context) -> bool {
-    let Some(purge) = row.version.purged().filter(|_| row.copies.is_empty() && row.intent.is_none()) else {
+    if !row.copies.is_empty() || row.intent.is_some() {
         return false;
-    };
+    }
+    // The row of a covering marker leaves no tombstone.
+    let Some(purge) = row.version.purged() else { return row.version.id == MARKER };
     let is_overwritten = is_unversioned && !context.has_replicas && row.version.birth.is_none();
     let kept_millis = if is_overwritten { OVERWRITTEN_MILLIS } else { TOMBSTONE_MILLIS };
     let is_by_author = order_of(&row.version).map_or(!context.has_replicas, |order| order.origin == purge.origin);

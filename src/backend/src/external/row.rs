@@ -20,7 +20,7 @@ pub type Rows = BTreeMap<VersionId, Row>;
 pub struct Row {
     pub version: Version,
     /// The versions in the store that hold this version's content. There are several after it was rewritten to correct the key's
-    /// order.
+    /// order. Those of an object that a peer has permanently deleted stay, and are hidden.
     pub copies: Vec<StoredCopy>,
     pub intent: Option<Intent>,
     /// When the oldest change that some consumer has not delivered was made, in Unix milliseconds.
@@ -37,6 +37,8 @@ pub struct StoredCopy {
     pub attributes: Attributes,
     /// Whether the replicator is deleting this copy, so that its absence is not a client's delete.
     pub is_retiring: bool,
+    /// Whether a client of the store has deleted the version by another of its copies, so that this one must go too.
+    pub is_discarded: bool,
     /// How the store first listed this copy, or `None` if it has not yet or the copy could not be read.
     pub listed: Option<Fingerprint>,
 }
@@ -99,7 +101,7 @@ impl Attributes {
 impl StoredCopy {
     /// Describes a copy that was just created.
     pub fn new(store_id: String, attributes: Attributes) -> StoredCopy {
-        StoredCopy { store_id, attributes, is_retiring: false, listed: None }
+        StoredCopy { store_id, attributes, is_retiring: false, is_discarded: false, listed: None }
     }
 
     fn to_bytes(&self) -> ByteVec {
@@ -110,6 +112,7 @@ impl StoredCopy {
         fields.put(4, &self.attributes.is_held);
         fields.put(5, &self.is_retiring);
         fields.put_some(6, &self.listed.as_ref().map(|listed| (listed.modified_millis, &listed.etag)));
+        fields.put_some(7, &self.is_discarded.then_some(true));
         fields.to_bytes().into()
     }
 
@@ -123,6 +126,7 @@ impl StoredCopy {
             store_id: fields.need(1)?,
             attributes: Attributes { tags: fields.need(2)?, retention, is_held: fields.need(4)? },
             is_retiring: fields.need(5)?,
+            is_discarded: fields.take::<bool>(7)?.unwrap_or(false),
             listed: fields.take(6)?.map(|(modified_millis, etag)| Fingerprint { modified_millis, etag }),
         })
     }
@@ -145,7 +149,7 @@ impl Row {
         )
     }
 
-    /// Whether readers see the row. A row that only holds an intent is invisible.
+    /// Whether readers see the row. A row that only holds an intent or a covering marker is invisible.
     pub(super) fn is_visible(&self) -> bool {
         self.version.birth.is_some() || self.version != Version::blank(&self.version.key, self.version.id)
     }

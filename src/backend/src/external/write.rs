@@ -7,6 +7,7 @@ mod buckets;
 mod copies;
 mod drill;
 pub(super) mod fence;
+pub(super) mod hiding;
 mod merge;
 pub(super) mod plan;
 pub(super) mod sharing;

@@ -7,6 +7,7 @@
 //! # Source
 //! The headers that minio-go, MinIO and RustFS read and write, and `get_system_versioning_params` of Ceph's gateway.
 use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
+use isthmus_link::cover;
 use storage_model::version::{Hlc, Version, VersionId};
 
 storage_core::word_enum! {
@@ -110,7 +111,9 @@ fn minio(ask: Ask, version: &Version, prefixes: &[&str], extra: &mut Extra) {
         return;
     }
     add_private("source-replication-request", "true");
-    let born = version.birth.as_ref().map(|b| b.order.hlc);
+    // A cover that names its original in the metadata has its own date only in its ID.
+    let order = version.birth.as_ref().map(|birth| &birth.order);
+    let born = order.map(|order| cover::date(version.id, &version.key, order.version_id).unwrap_or(order.hlc));
     // If the start of an upload carries a time, MinIO cleans the upload up early.
     if let Some(born) = born.filter(|_| matches!(ask, Ask::Put | Ask::Complete | Ask::Marker | Ask::Purge)) {
         add_private("source-mtime", &time(born));

@@ -37,7 +37,7 @@ impl Identity {
     pub const MARKS: [&str; 2] = [VERSION_ID, COMPACT_NAME];
 
     /// Whether isthmus has added the metadata of this name to a replica.
-    pub(crate) fn is_part(name: &str) -> bool {
+    pub fn is_part(name: &str) -> bool {
         name.starts_with("isthmus-source-") || name == COMPACT_NAME
     }
 

@@ -101,7 +101,7 @@ impl VersionId {
         self.0.as_bytes()
     }
     /// Creates a version ID from its 16 bytes.
-    pub fn from_bytes(bytes: [u8; 16]) -> Self {
+    pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         VersionId(Uuid::from_bytes(bytes))
     }
 }

@@ -1,9 +1,10 @@
 //! Creates, updates and deletes the copies of one key's versions in the store, so that it matches the key's rows.
 use super::buckets::with_document;
 use super::verified::verified;
-use super::{failed, plan};
+use super::{failed, hiding, plan};
 use crate::external::key::KeyGuard;
 use crate::external::lost_commits::name_destination;
+use crate::external::merge::version_id_of;
 use crate::external::row::{Intent, Row, StoredCopy, order_of};
 use crate::external::{Depth, ExternalStore};
 use crate::s3::encryption::{KEY, METHOD};
@@ -15,6 +16,7 @@ use crate::s3::{self, Dialect, Target};
 use crate::{Body, Error};
 use futures::StreamExt;
 use hyper::Method;
+use isthmus_link::cover::{self, MARKER};
 use isthmus_link::planted::{self, Planted};
 use std::sync::Arc;
 use storage_core::clock::SKEW_MAX_MILLIS;
@@ -53,10 +55,14 @@ impl<'a> KeyWriter<'a> {
         self.guard.rows.entry(id).or_insert_with(|| Row::new(Version::blank(&self.key, id)))
     }
 
+    /// Whether the store serves the key's newest version by itself, in whatever order the versions arrive.
+    pub fn keeps_order(&self) -> bool {
+        self.target.dialect().orders_by_time() && !hiding::is_hiding(&self.guard.rows)
+    }
+
     /// Whether an object without a row can be written without listing its key first.
     pub fn can_write_blindly(&self) -> bool {
-        self.target.dialect().orders_by_time()
-            && self.store.state(self.bucket).is_some_and(|state| state.scanned_millis.is_some())
+        self.keeps_order() && self.store.state(self.bucket).is_some_and(|state| state.scanned_millis.is_some())
     }
 
     /// Records the changes that clients have made to the key.
@@ -67,7 +73,13 @@ impl<'a> KeyWriter<'a> {
     }
 
     /// Writes a new copy of a version, and records it. After an error, the intent lets a later listing recognize the copy.
-    pub async fn create(&mut self, version: &Version, body: Option<Body>) -> Result<(), Error> {
+    /// With `cover_millis`, the copy gets the ID of a cover, and that date if the store accepts one.
+    pub async fn create(
+        &mut self,
+        version: &Version,
+        body: Option<Body>,
+        cover_millis: Option<u64>,
+    ) -> Result<(), Error> {
         if self.guard.rows.values().any(|row| plan::has_copy(row, NULL)) {
             // If versioning has been suspended since the probe, this write would replace the null version.
             self.target.check().await.map_err(|error| self.failed(error))?;
@@ -80,17 +92,20 @@ impl<'a> KeyWriter<'a> {
             }
         }
         self.save_intent(version, None).await?;
+        let sent = version_to_store(version, cover_millis);
         let created = if version.is_delete_marker() {
-            Box::pin(self.put_marker(version)).await
+            Box::pin(self.put_marker(&sent)).await
         } else {
-            Box::pin(self.put_object(version, body)).await.map(Some)
+            Box::pin(self.put_object(version, sent, body)).await.map(Some)
         };
         let copy = match created {
             Ok(copy) => copy,
             Err(error) => return if self.resolve(version.id).await.unwrap_or(false) { Ok(()) } else { Err(error) },
         };
         let row = self.row(version.id);
-        merge::join(&mut row.version, version);
+        if version.id != MARKER {
+            merge::join(&mut row.version, version);
+        }
         row.intent = None;
         if let Some(copy) = copy {
             // Given an ID that it already has, Ceph moves that version to the top.
@@ -141,8 +156,7 @@ impl<'a> KeyWriter<'a> {
                 if self.target.hides(&self.key, &id).await.map_err(|error| self.failed(error))? {
                     return Ok(Some(StoredCopy::new(id, Attributes::default())));
                 }
-                let id =
-                    self.target.put_marker(&version_to_store(version)).await.map_err(|error| self.failed(error))?;
+                let id = self.target.put_marker(version).await.map_err(|error| self.failed(error))?;
                 if dialect == Dialect::Ceph {
                     // Ceph returns the ID even if it created nothing. The listing matches a new marker with the intent.
                     return self.refresh(Depth::Listing).await.map(|()| None);
@@ -153,8 +167,12 @@ impl<'a> KeyWriter<'a> {
         Ok(store_id.map(|id| StoredCopy::new(id, Attributes::default())))
     }
 
-    async fn put_object(&mut self, version: &Version, body: Option<Body>) -> Result<StoredCopy, Error> {
-        let mut sent = version_to_store(version);
+    async fn put_object(
+        &mut self,
+        version: &Version,
+        mut sent: Version,
+        body: Option<Body>,
+    ) -> Result<StoredCopy, Error> {
         // Where a replica keeps its ID, that tells it from a client's copy. Only a shared journal can lose commits.
         if !self.target.dialect().keeps_ids()
             && self.store.db.is_shared()
@@ -207,9 +225,14 @@ impl<'a> KeyWriter<'a> {
     /// Makes the store match the rows. With `only`, the tags, locks and deletes of other versions are left for later.
     pub async fn settle(&mut self, only: Option<VersionId>) -> Result<(), Error> {
         // A copy that cannot be changed must not keep the newest version hidden.
-        let updated = Box::pin(self.update_copies(only)).await;
-        if !self.target.dialect().orders_by_time() && !planted::has(Planted::LateVersionStaysCurrent) {
+        let mut updated = Box::pin(self.update_copies(only)).await;
+        let kept_marker = self.needed_marker();
+        if !self.keeps_order() && !planted::has(Planted::LateVersionStaysCurrent) {
             Box::pin(self.uncover_newest()).await?;
+        }
+        // A marker that was left on top of a deleted object goes once the newest version lies above it.
+        if updated.is_ok() && kept_marker.is_some() && self.needed_marker() != kept_marker {
+            updated = Box::pin(self.update_copies(only)).await;
         }
         Box::pin(self.remove_duplicates()).await?;
         // Whoever saved an intent has lost the lock, and the listing has shown that the write did not happen.
@@ -220,6 +243,10 @@ impl<'a> KeyWriter<'a> {
             self.guard.save().await?;
         }
         updated
+    }
+
+    fn needed_marker(&self) -> Option<String> {
+        hiding::needed_marker(&self.guard.rows, self.listed.as_ref()?).map(str::to_owned)
     }
 
     fn find(&self, matches: impl Fn(&Row) -> bool) -> Option<VersionId> {
@@ -242,21 +269,35 @@ impl<'a> KeyWriter<'a> {
 
     async fn update_copies(&mut self, only: Option<VersionId>) -> Result<(), Error> {
         let now_millis = self.now_millis();
-        let is_due = |version: &Version, copy: &StoredCopy| {
-            only.is_none_or(|id| id == version.id) && plan::is_outdated(version, copy, now_millis)
+        let needed_marker = self.needed_marker();
+        let must_delete =
+            |version: &Version, copy: &StoredCopy| hiding::must_delete(version, copy, needed_marker.as_deref());
+        // The release of a hold can arrive together with the delete, whose author has then seen every hold.
+        let is_released = |version: &Version, copy: &StoredCopy| {
+            version.purged().is_some() && copy.attributes.is_held && version.guards().was_held()
         };
+        let is_due = |version: &Version, copy: &StoredCopy| {
+            let is_selected = only.is_none_or(|id| id == version.id) || version.id == MARKER;
+            // Only the arrival of the delete releases a hidden copy, because a client of the store may hold it afterwards.
+            let must_release = only == Some(version.id) && is_released(version, copy);
+            must_release || is_selected && (must_delete(version, copy) || plan::is_outdated(version, copy, now_millis))
+        };
+
         for (version, copy) in self.select(&is_due).await? {
-            if let Some(purge) = version.purged() {
-                // The release of a hold can arrive together with the delete, whose author has then seen every hold.
-                if copy.attributes.is_held && version.guards().was_held() {
-                    let release = version.guards().hold(false, purge);
-                    let guarded = self.target.guard(&self.key, &copy.store_id, &release, now_millis).await;
-                    guarded.map_err(|error| self.failed(error))?;
-                }
+            let mut attributes = copy.attributes.clone();
+            if let Some(purge) = version.purged().filter(|_| is_released(&version, &copy)) {
+                let release = version.guards().hold(false, purge);
+                let guarded = self.target.guard(&self.key, &copy.store_id, &release, now_millis).await;
+                guarded.map_err(|error| self.failed(error))?;
+                attributes.is_held = false;
+            }
+            if must_delete(&version, &copy) {
                 self.delete(&version, &copy).await?;
                 continue;
             }
-            let attributes = self.set_attributes(&version, &copy).await.map_err(|error| self.failed(error))?;
+            if version.is_live() {
+                attributes = self.set_attributes(&version, &copy).await.map_err(|error| self.failed(error))?;
+            }
             if let Some(stored) = self.row(version.id).copies.iter_mut().find(|it| it.store_id == copy.store_id) {
                 stored.attributes = attributes;
             }
@@ -301,15 +342,23 @@ impl<'a> KeyWriter<'a> {
         self.target.guard(&self.key, &copy.store_id, &guards, now_millis).await.map(|()| short)
     }
 
-    /// Rewrites the newest version until the store serves it as the key's current version.
+    /// Rewrites the newest version until the store serves it as the key's current version. If there is none, a delete marker
+    /// covers the objects that peers have deleted.
     async fn uncover_newest(&mut self) -> Result<(), Error> {
         for _ in 0..REWRITES_MAX {
-            let hidden = self.listed.as_ref().and_then(|listed| plan::hidden(&self.guard.rows, listed));
-            let Some((id, is_marker)) = hidden.map(|version| (version.id, version.is_delete_marker())) else {
-                return Ok(());
+            let Some(listed) = &self.listed else { return Ok(()) };
+            let orders_by_time = self.target.dialect().orders_by_time();
+            let (id, is_marker) = match plan::hidden(&self.guard.rows, listed) {
+                Some(newest) if newest.is_delete_marker() && orders_by_time => (MARKER, true),
+                Some(newest) => (newest.id, newest.is_delete_marker()),
+                None if hiding::serves_deleted(&self.guard.rows, listed) => (MARKER, true),
+                None => return Ok(()),
             };
+            // Under its own ID and date, a version would return to its old place in a store that orders by time.
+            let cover_millis = (orders_by_time || id == MARKER).then(|| hiding::cover_millis(listed));
             // Some stores create no delete marker for a key without versions.
-            let is_last_attempt = self.listed.as_ref().is_some_and(Vec::is_empty);
+            let is_last_attempt = listed.is_empty();
+
             let mut body = None;
             if !is_marker {
                 if !self.has_read_attributes {
@@ -319,8 +368,8 @@ impl<'a> KeyWriter<'a> {
                 self.guard.prepare(id).await?;
                 body = Some(self.guard.read(id).await?);
             }
-            let version = self.row(id).version.clone();
-            self.create(&version, body).await?;
+            let version = if id == MARKER { cover::marker(&self.key) } else { self.row(id).version.clone() };
+            self.create(&version, body, cover_millis).await?;
             self.refresh(Depth::Listing).await?;
             if is_last_attempt && self.listed.as_ref().is_some_and(Vec::is_empty) {
                 return Ok(());
@@ -329,8 +378,8 @@ impl<'a> KeyWriter<'a> {
         Err(Error::unavailable(format!("key {} is being modified concurrently", self.key)))
     }
 
-    /// Deletes the older copies of versions that were written again. An object that a local client wrote stays, because
-    /// the client may have saved its version ID.
+    /// Deletes the older copies of versions that were written again. An object that a local client wrote stays, and so
+    /// does one under its own ID, because a client may have saved that ID.
     async fn remove_duplicates(&mut self) -> Result<(), Error> {
         let Some(listed) = &self.listed else { return Ok(()) };
         if !plan::retire_duplicates(&mut self.guard.rows, listed) && !self.has_read_attributes {
@@ -344,7 +393,9 @@ impl<'a> KeyWriter<'a> {
         let originals: Vec<String> = local.filter_map(original).map(|entry| entry.store_id.clone()).collect();
         let now_millis = self.now_millis();
         let is_spare = |version: &Version, copy: &StoredCopy| {
-            let must_stay = originals.contains(&copy.store_id) || plan::is_locked(&copy.attributes, now_millis);
+            let has_own_id = !version.is_delete_marker() && version_id_of(&version.key, &copy.store_id) == version.id;
+            let is_original = has_own_id || originals.contains(&copy.store_id);
+            let must_stay = is_original || plan::is_locked(&copy.attributes, now_millis);
             copy.is_retiring && version.is_live() && !must_stay
         };
         for (version, copy) in self.select(&is_spare).await? {
@@ -378,10 +429,14 @@ impl<'a> KeyWriter<'a> {
 }
 
 /// Returns a version as the store receives it: never as the null version, and without the identity of an earlier replication.
-fn version_to_store(version: &Version) -> Version {
+fn version_to_store(version: &Version, cover_millis: Option<u64>) -> Version {
     let mut version = version.displaced().unwrap_or_else(|| version.clone());
     if let Some(birth) = &mut version.birth {
         birth.metadata.retain(|name, _| !name.starts_with("isthmus-source-"));
+    }
+    // The birth stays, so that the metadata of a cover names its original.
+    if let Some(millis) = cover_millis {
+        version.id = cover::id(&version.key, version.id, millis);
     }
     version
 }

@@ -6,6 +6,7 @@ use crate::external::row::{Row, Rows, order_of};
 use crate::external::{Depth, is_provisional};
 use crate::s3::headers::Attributes;
 use crate::{Applied, Body, Error};
+use isthmus_link::cover::MARKER;
 use isthmus_link::planted::{self, Planted};
 use storage_core::clock::SKEW_MAX_MILLIS;
 use storage_model::version::{Birth, Hlc, Purges, Stamp, Version, VersionId, merge};
@@ -14,7 +15,7 @@ use storage_model::version::{Birth, Hlc, Purges, Stamp, Version, VersionId, merg
 pub(super) async fn apply(writer: &mut KeyWriter<'_>, version: Version, body: Option<Body>) -> Result<Applied, Error> {
     // A versioned bucket cannot be given a null version, so it is stored under the ID that every site derives for it.
     let version = version.displaced().unwrap_or(version);
-    if version.id.is_null() {
+    if version.id.is_null() || version.id == MARKER {
         return Ok(Applied::AlreadyPresent);
     }
     let is_new = !writer.guard.rows.contains_key(&version.id) && !version.is_displaced() && version.is_live();
@@ -112,8 +113,8 @@ async fn create(writer: &mut KeyWriter<'_>, version: Version, body: Option<Body>
         // The newer version will have to be written again, so it must not be covered unless it can be read.
         writer.guard.prepare(newer).await?;
     }
-    writer.create(&version, body).await?;
-    if writer.target.dialect().orders_by_time() || planted::has(Planted::RacingWriteUnseen) {
+    writer.create(&version, body, None).await?;
+    if writer.keeps_order() || planted::has(Planted::RacingWriteUnseen) {
         writer.listed = None;
         return Ok(());
     }

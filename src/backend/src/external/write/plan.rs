@@ -84,9 +84,9 @@ pub(super) fn locks_differ(a: &Attributes, b: &Attributes, now_millis: u64) -> b
     a.is_held != b.is_held || retention(a, now_millis) != retention(b, now_millis)
 }
 
-/// Whether a copy must be deleted, or lacks the tags or locks of its version.
+/// Whether the copy of a live object lacks the tags or locks of its version.
 pub(super) fn is_outdated(version: &Version, copy: &StoredCopy, now_millis: u64) -> bool {
     let wanted = Attributes::of(version);
     let differs = wanted.tags != copy.attributes.tags || locks_differ(&wanted, &copy.attributes, now_millis);
-    version.purged().is_some() || differs && version.is_live() && !version.is_delete_marker()
+    differs && version.is_live() && !version.is_delete_marker()
 }
