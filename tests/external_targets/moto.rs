@@ -2,6 +2,7 @@
 //!
 //! It needs a Python with `moto[server]`: `ISTHMUS_PYTHON`, or the one that `.ci/run` installs in `target/clients`.
 //! Behaviour in which moto differs from S3 is not tested.
+use crate::external_targets::hiding::read_without_hidden;
 use crate::external_targets::site::{Rule, TIMEOUT};
 use crate::harness::Site;
 use crate::harness::endpoint::{Endpoint, delete, purge, put, put_parts, read, tag};
@@ -69,11 +70,13 @@ async fn an_independent_server_holds_what_was_written_here() {
     assert!(theirs["large"].objects[0].etag.ends_with("-3\""), "{theirs:?}");
     purge(&here, "orders", "a", &first).await;
     fra.drained("to-moto").await;
-    assert_eq!(read(&there, "archive").await["a"].objects.len(), 1);
+    assert_eq!(read(&there, "archive").await, theirs, "the delete of a noncurrent version changes nothing");
 
     // A lost journal: everything is found again, nothing sent twice.
     fra.lose_journal().await;
     fra.start().await;
     fra.drained("to-moto").await;
-    assert_eq!(read(&there, "archive").await, read(&here, "orders").await);
+    assert_eq!(read(&there, "archive").await, theirs);
+    let ours = read(&here, "orders").await;
+    assert_eq!(read_without_hidden(&there, "archive", &ours).await, ours);
 }

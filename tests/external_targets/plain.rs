@@ -1,5 +1,6 @@
 //! Tests replication to an isthmus store used as an external S3 target: preserved metadata, loop prevention, crashes,
 //! journal loss, and conditions that pause a link.
+use crate::external_targets::hiding::read_without_hidden;
 use crate::external_targets::site::Rule;
 use crate::harness::Site;
 use crate::harness::endpoint::{self, Key, delete, purge, put, put_parts, read, tag};
@@ -45,8 +46,8 @@ impl Pair {
 
     async fn alike(&self) -> BTreeMap<String, Key> {
         self.fra.drained("to-ams").await;
-        let (here, there) = (read(&self.here, "orders").await, read(&self.there, "orders").await);
-        assert_eq!(here, there);
+        let here = read(&self.here, "orders").await;
+        assert_eq!(here, read_without_hidden(&self.there, "orders", &here).await);
         here
     }
 }
@@ -160,10 +161,9 @@ async fn a_lost_journal_sends_nothing_twice_and_finds_every_version_again() {
     pair.lose_the_journal().await;
     assert_eq!(pair.alike().await, before);
     assert_eq!(all_ids(&pair.there, "orders").await, ids, "nothing was sent again");
-    // The map is whole again: what is purged here ends there.
-    let oldest = before["a"].objects[2].source_id.clone();
-    purge(&pair.here, "orders", "a", &oldest).await;
-    assert_eq!(pair.alike().await["a"].objects.len(), 2);
+    // The map is whole again: what is purged here is hidden there.
+    purge(&pair.here, "orders", "large", &before["large"].objects[0].source_id).await;
+    assert!(!pair.alike().await.contains_key("large"));
 }
 
 /// Ids of everything in a bucket.
@@ -192,7 +192,7 @@ async fn what_is_lost_there_is_found_and_sent_again_in_its_place() {
     };
     purge(&pair.there, "orders", "a", of("a")[1]).await;
     purge(&pair.there, "orders", "large", of("large")[0]).await;
-    assert_ne!(read(&pair.there, "orders").await, before);
+    assert_ne!(read_without_hidden(&pair.there, "orders", &before).await, before);
     let verify = async |repair: &[&str]| pair.fra.cli(&[&["rule", "verify", "to-ams"], repair].concat()).await;
     let found = verify(&[]).await;
     assert_eq!(found.status.code(), Some(1), "{}", String::from_utf8_lossy(&found.stdout));

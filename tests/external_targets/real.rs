@@ -2,11 +2,12 @@
 //!
 //! `tests/external_targets/ceph.sh` starts Ceph RGW, and `ISTHMUS_CEPH` holds its address (`just ceph` does both). The MinIO
 //! binary is taken from `ISTHMUS_MINIO` or `target/servers`.
+use crate::external_targets::hiding::read_without_hidden;
 use crate::external_targets::plain::{all_ids, write_everything};
 use crate::external_targets::site::Rule;
 use crate::harness::Site;
 use crate::harness::endpoint::{Endpoint, purge, put, put_parts, read};
-use crate::harness::servers::{Minio, ceph};
+use crate::harness::servers::{Minio, ceph, get};
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
 use isthmus_backend::s3::Dialect;
 use isthmus_report::LinkReport;
@@ -84,21 +85,18 @@ async fn keeps_ids_and_order(endpoint: Endpoint, dialect: &str) {
         hidden_versions_are_compared_and_purged(&fra, &there, bucket).await;
     }
     let ours = read(&here, "orders").await;
-    assert_eq!(read(&there, bucket).await, ours);
+    assert_eq!(read_without_hidden(&there, bucket, &ours).await, ours);
     let plain = |ids: Vec<String>| ids.into_iter().map(|id| id.replace('-', "")).collect::<BTreeSet<_>>();
-    assert_eq!(
-        plain(all_ids(&there, bucket).await),
-        plain(all_ids(&here, "orders").await),
-        "also those of uploads in parts"
-    );
+    let (own_ids, their_ids) = (plain(all_ids(&here, "orders").await), plain(all_ids(&there, bucket).await));
+    assert!(own_ids.is_subset(&their_ids), "also those of uploads in parts: {own_ids:?} {their_ids:?}");
 
     // A version that comes late takes its place below the later ones.
     let page = there.list_object_versions().bucket(bucket).prefix("a").send().await.expect("list");
     let oldest = page.versions().iter().rfind(|v| v.key() == Some("a")).and_then(|v| v.version_id()).expect("an id");
     purge(&there, bucket, "a", oldest).await;
-    assert_ne!(read(&there, bucket).await, ours);
+    assert_ne!(read_without_hidden(&there, bucket, &ours).await, ours);
     verify(&fra, &["--repair"]).await;
-    assert_eq!(read(&there, bucket).await, ours);
+    assert_eq!(read_without_hidden(&there, bucket, &ours).await, ours);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,14 +107,15 @@ async fn to_other_users_ceph_is_any_s3() {
     let (fra, bucket) = sending(dir.path(), &endpoint).await;
     let bucket = bucket.as_str();
     let (here, there) = (fra.access().client().await, endpoint.client().await);
-    let first = put(&here, "orders", "a", "first").await;
-    put(&here, "orders", "a", "second").await;
+    put(&here, "orders", "a", "first").await;
+    let second = put(&here, "orders", "a", "second").await;
     put_parts(&here, "orders", "large", &[5 << 20, 100]).await;
     fra.drained("to-real").await;
     assert_eq!(read(&there, bucket).await, read(&here, "orders").await);
-    purge(&here, "orders", "a", &first).await;
+    purge(&here, "orders", "a", &second).await;
     fra.drained("to-real").await;
-    assert_eq!(read(&there, bucket).await, read(&here, "orders").await);
+    assert_eq!(get(&there, bucket, "a").await.as_deref(), Some("first"));
+    assert_eq!(read(&there, bucket).await["a"].objects.len(), 3, "both versions and the cover");
     let link = fra.shows("to-real", "the dialect", |l| l.dialect.is_some()).await;
     assert_eq!(link.dialect.as_deref(), Some("AWS"));
 }
@@ -140,8 +139,10 @@ async fn hidden_versions_are_compared_and_purged(fra: &Site, there: &aws_sdk_s3:
         assert_eq!(status().await, held);
         purge(&here, "orders", "a/b", id).await;
         fra.drained("to-real").await;
-        assert_eq!(status().await, 404);
+        assert_eq!(status().await, held, "the object stays, and so does the marker that hides it");
+        assert_eq!(get(there, bucket, "a/b").await, None);
     }
+    verify(fra, &[]).await;
 }
 
 /// `isthmus rule verify` finds no difference, or leaves none.

@@ -1,5 +1,6 @@
 //! Tests `isthmus peer restore` from the copies at external targets, and `isthmus rule verify --content` against them.
 use super::clouds::{ACCOUNT, Azurite, set_peer, token};
+use super::hiding::read_without_hidden;
 use super::plain::{all_ids, write_everything};
 use super::site::Rule;
 use crate::harness::endpoint::{Endpoint, delete, purge, put, put_parts, read, tag};
@@ -11,14 +12,14 @@ use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const RULE: Rule<'static> = Rule { name: "copy", bucket: "orders", peer: "cloud", target: "archive", more: "" };
-const ORDERS: &str = "{name: orders, versioning: true}";
-const RESTORE: &str = "peer restore cloud";
+pub const RULE: Rule<'static> = Rule { name: "copy", bucket: "orders", peer: "cloud", target: "archive", more: "" };
+pub const ORDERS: &str = "{name: orders, versioning: true}";
+pub const RESTORE: &str = "peer restore cloud";
 const PARTS: [usize; 3] = [5 << 20, 5 << 20, 10];
 const CURRENT_KEYS: [&str; 5] = ["described", "overwritten", "b/ü+ %&", "folder/", "parts"];
 
 /// Starts a site with the Peer that `connect` writes and with the rule. Only a test's own commands compare it with the copy.
-async fn site(dir: &Path, name: &'static str, buckets: &str, rule: Rule<'_>, connect: impl Fn(&Site)) -> Site {
+pub async fn site(dir: &Path, name: &'static str, buckets: &str, rule: Rule<'_>, connect: impl Fn(&Site)) -> Site {
     let site = Site::with_buckets(dir, name, buckets);
     site.edit("site.yaml", "rules_dir:", "proof_pause_seconds: 3600\nrules_dir:");
     connect(&site);
@@ -29,7 +30,7 @@ async fn site(dir: &Path, name: &'static str, buckets: &str, rule: Rule<'_>, con
 }
 
 /// Waits until the rule has caught up, and checks that the site is healthy and equal to its copy.
-async fn assert_settles(site: &Site) {
+pub async fn assert_settles(site: &Site) {
     site.drained("copy").await;
     assert!(site.run("rule verify copy --content", 0).await.starts_with("EQUAL"));
     site.until_succeeds("status").await;
@@ -48,12 +49,13 @@ async fn every_version_returns_from_plain_s3_and_none_is_sent_back() {
 
     // A site that has everything gets no second delete marker, although the copy has its own IDs for them.
     assert!(fra.run(RESTORE, 0).await.contains(" 0 versions (0B) fetched"));
-    let mut original = read(&fra.s3, "orders").await;
+    let live = read(&fra.s3, "orders").await;
+    assert_eq!(read_without_hidden(&store.s3, "archive", &live).await, live);
     fra.kill().await;
 
     put(&store.s3, "archive", "theirs", "written at the target").await;
     store.s3.put_object().bucket("archive").key(".isthmus/canary/left").send().await.unwrap();
-    original.insert("theirs".into(), read(&store.s3, "archive").await["theirs"].clone());
+    let original = read(&store.s3, "archive").await;
     let new = site(dir.path(), "new", "", RULE, connect).await;
     assert!(new.run(RESTORE, 0).await.starts_with("RESTORED  1 bucket from cloud"));
     assert_eq!(read(&new.s3, "orders").await, original);
@@ -71,10 +73,11 @@ async fn every_version_returns_from_plain_s3_and_none_is_sent_back() {
     purge(&new.s3, "orders", "a", &original["a"].objects[1].source_id).await;
     put(&new.s3, "orders", "a", "after the restore").await;
     assert_settles(&new).await;
-    assert_eq!(read(&store.s3, "archive").await, read(&new.s3, "orders").await);
+    let live = read(&new.s3, "orders").await;
+    assert_eq!(read_without_hidden(&store.s3, "archive", &live).await, live);
 }
 
-async fn versioned_bucket(endpoint: &Endpoint) -> Client {
+pub async fn versioned_bucket(endpoint: &Endpoint) -> Client {
     let s3 = endpoint.client().await;
     s3.create_bucket().bucket("archive").send().await.unwrap();
     let enabled = VersioningConfiguration::builder().status(BucketVersioningStatus::Enabled).build();

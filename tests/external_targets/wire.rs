@@ -330,9 +330,11 @@ async fn sent_to(kind: Kind, dialect: &str) -> (Arc<StandIn>, Vec<String>) {
     let ids = [object, parts, marker];
     let mut held = stand_in.ids();
     held.sort();
-    let mut expected: Vec<String> = ids.iter().map(|id| uuid(id)).collect();
+    let mut expected: Vec<String> = ids.iter().chain([&ended]).map(|id| uuid(id)).collect();
+    let [cover] = <[Said; 1]>::try_from(stand_in.said("ended", Method::DELETE)).expect("one marker, and no delete");
+    expected.push(stand_in.wanted(&cover).expect("the marker has an ID of ours"));
     expected.sort();
-    assert_eq!(held, expected, "ids are kept, what ended is gone, and no canary stays");
+    assert_eq!(held, expected, "ids are kept, what ended is covered, and no canary stays");
     (stand_in, ids.to_vec())
 }
 
@@ -362,7 +364,9 @@ async fn minio_is_spoken_to_as_its_own_replication_does() {
     assert_eq!(marker.query["versionId"], uuid(&ids[2]));
     assert_eq!(marker.headers["x-minio-source-deletemarker"], "true");
     let ended = &stand_in.said("ended", Method::DELETE)[0];
-    assert!(!ended.headers.contains_key("x-minio-source-deletemarker"));
+    let upload = &stand_in.said("ended", Method::PUT)[0];
+    assert_eq!(ended.headers["x-minio-source-deletemarker"], "true");
+    assert!(ended.headers["x-minio-source-mtime"] > upload.headers["x-minio-source-mtime"], "it lies on top");
 }
 
 #[tokio::test(flavor = "multi_thread")]

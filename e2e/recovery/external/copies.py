@@ -265,9 +265,9 @@ class Copies:
 
         newest = self.fra.s3.entries(name)[0]
         self.fra.s3.writer.delete_object(Bucket=name, Key="key", VersionId=newest.version_id)
-        remedy = self.parked(1, "TargetLocked")
-        self.rule(name, name, forward="All")
-        self.fra.do(remedy)
+        self.until_minio_has(name, "key", b"second")
+        expect(etag(b"third") in [entry.etag for entry in self.minio.entries(name)], "the deleted version is gone")
+        self.verified(name)
         self.put(self.fra, name, key=b"fourth")
         self.until_minio_has(name, "key", b"fourth")
 

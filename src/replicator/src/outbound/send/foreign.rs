@@ -4,12 +4,13 @@
 //! Such a target orders a key's versions by arrival and usually assigns its own version IDs, so a resend would create a
 //! duplicate. An unmapped version is therefore first looked up at the target, using the source version ID stored in
 //! each object's metadata. This also resolves requests with an unknown outcome. Only one version per key is in flight
-//! at a time (`link/window.rs`, `key_locks.rs`).
+//! at a time (`link/window.rs`, `key_locks.rs`). A permanently deleted object stays at the target, and `hide` covers it.
 pub mod align;
 pub mod compare;
 pub(crate) mod content;
 pub(crate) mod current;
 pub mod gate;
+mod hide;
 pub(crate) mod key_locks;
 mod known;
 mod map_writer;
@@ -30,7 +31,7 @@ use isthmus_backend as store;
 use isthmus_backend::s3::{self, Identity, Target};
 use isthmus_journal::{self as journal, Journal, LinkId};
 use isthmus_link::project::Projection;
-use isthmus_link::{Failure, Outcome, Reason, Settings, Why, includes, to_send};
+use isthmus_link::{Failure, Outcome, Reason, Settings, Why, cover, includes, to_send};
 use key_locks::KeyLocks;
 use known::Known;
 use map_writer::MapWriter;
@@ -156,8 +157,11 @@ fn is_copy(version: &Version) -> bool {
 
 /// Whether the link sends the version itself (its object data or delete marker), and not only later changes to it.
 fn sends_birth(settings: &Settings, version: &Version) -> bool {
+    !is_copy(version) && includes_birth(settings, version)
+}
+
+fn includes_birth(settings: &Settings, version: &Version) -> bool {
     version.is_live()
-        && !is_copy(version)
         && includes(settings, version)
         && to_send(settings, version).is_some_and(|part| part.birth.is_some())
 }
@@ -190,7 +194,7 @@ async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: 
     };
     // A purge is sent whoever made it, since nobody else tells the target.
     if version.purged().is_some_and(|purge| settings.sends_purge(purge)) {
-        return purge(end, &mut known, version).await;
+        return hide::purge(end, route, settings, &mut known, version).boxed().await;
     }
     let Some(part) = to_send(settings, version) else { return Ok(Outcome::Superseded) };
     if !version.is_live() || known.of(version.id).is_none() && part.birth.is_none() {
@@ -200,14 +204,25 @@ async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: 
     if known.of(version.id).is_none() {
         known.refresh_unless_unused(&settings.prefix).await?;
     }
-    if known.of(version.id).is_some() {
-        return update(end, settings, &mut known, version, &part).await;
+
+    let is_new = known.of(version.id).is_none();
+    let mut outcome = Outcome::Applied;
+    if is_new {
+        send_in_order(end, route, settings, &mut known, version).await?;
+    } else {
+        outcome = update(end, settings, &mut known, version, &part).await?;
     }
-    send_in_order(end, route, settings, &mut known, version).await?;
-    if let Some(row) = known.settled_newest() {
+    if hide::may_disturb(&known, version) {
+        let history = route.history(&version.key).boxed().await?;
+        if hide::settle(end, route, settings, &mut known, &history).boxed().await? {
+            outcome = Outcome::Applied;
+        }
+    }
+
+    if is_new && let Some(row) = known.settled_newest() {
         end.newest.keep(route.claim.epoch, row.clone());
     }
-    Ok(Outcome::Applied)
+    Ok(outcome)
 }
 
 /// Sends a version after the older versions of its key. If the target already has newer ones, they are sent again, so
@@ -251,6 +266,17 @@ async fn send_in_order(
     Ok(())
 }
 
+/// Returns a version as the target gets it, which is as a cover if it is repeated at `cover_millis`.
+fn as_sent(settings: &Settings, version: &Version, cover_millis: Option<u64>) -> Version {
+    let mut sent = cover_millis.map_or_else(|| version.clone(), |millis| cover::of(version, millis));
+    sent.tags.take_if(|_| !settings.object_tags);
+    // A version that came from the target has an identity already.
+    if let Some(birth) = sent.birth.as_mut().filter(|_| cover_millis.is_some() && is_copy(version)) {
+        birth.metadata.retain(|name, _| !Identity::is_part(name));
+    }
+    sent
+}
+
 /// Updates the tags and locks of a replica, which may have changed since its version was sent.
 async fn update(
     end: &End,
@@ -262,7 +288,7 @@ async fn update(
     let row = known.of(version.id).cloned().expect("the caller checked that the version is mapped");
     let state = state(settings, version);
     let mut outcome = Outcome::AlreadyPresent;
-    let sent = Version { tags: version.tags.clone().filter(|_| settings.object_tags), ..version.clone() };
+    let sent = as_sent(settings, version, hide::plan::cover_date(&row, version));
     let sends_tags = part.tags.is_some() && settings.object_tags;
     if row.state != state
         && (sends_tags || sent.tags.is_none())
@@ -286,21 +312,4 @@ async fn update(
         known.set(journal::Mapped { state, ..row }).await?;
     }
     Ok(outcome)
-}
-
-async fn purge(end: &End, known: &mut Known<'_>, version: &Version) -> Result<Outcome, Failed> {
-    send::forget_upload(end, known, version).await?;
-    if known.of(version.id).is_none() {
-        known.refresh_from_target().await?;
-    }
-    known.delete_duplicates(version, "").await?;
-    let remote_id = match known.of(version.id) {
-        Some(row) => Some(row.remote_id.clone()),
-        None => known.hidden_id(version.id).await?,
-    };
-    let Some(remote_id) = remote_id else { return Ok(Outcome::AlreadyPresent) };
-    known.check_lease()?;
-    end.target.purge(version, &remote_id).await?;
-    known.remove(version.id).await?;
-    Ok(Outcome::Applied)
 }

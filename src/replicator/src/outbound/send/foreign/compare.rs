@@ -1,5 +1,6 @@
 //! Compares a page of keys with an external S3 target, without sending anything. It lists the target and matches
 //! versions through the journal's version ID map. Unmapped versions are inspected, which also rebuilds a lost map.
+use super::hide::plan::{HIDDEN, Stack};
 use super::known::Known;
 use super::{End, Failed, mirror};
 use crate::outbound::send::claim::LinkClaim;
@@ -8,6 +9,8 @@ use isthmus_backend::Store;
 use isthmus_backend::s3::list::RemoteVersion;
 use isthmus_backend::s3::probe::CANARY;
 use isthmus_journal::Mapped;
+use isthmus_link::cover::MARKER;
+use isthmus_link::hiding::History;
 use isthmus_link::project::Projection;
 use isthmus_link::reconcile::{Difference, Item, KeyRange, between};
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,6 +135,15 @@ async fn target_items_of_key(
             }
         }
     }
+
+    // A hidden version counts as gone. If its cover is missing, it differs from its tombstone, which a repair then sends again.
+    if rows.iter().any(|row| row.state == HIDDEN) {
+        let mut records = here.store.stretch(here.bucket, &key, None, 1).await.map_err(Failed::from)?.versions;
+        records.retain(|record| record.key == key);
+        let history = History::new(records);
+        let is_exposed = Stack::new(&listed, &rows, &history).is_exposed(&history);
+        rows.retain(|row| row.state != HIDDEN || is_exposed && row.version_id != MARKER);
+    }
     rows.sort_by_key(|row| row.version_id);
     Ok(rows.into_iter().map(item).collect())
 }
@@ -190,6 +202,6 @@ async fn is_absent_on_both(here: &Here<'_>, difference: &Difference) -> Result<b
 pub async fn items(end: &End, key: &str) -> Result<BTreeMap<VersionId, Item>, String> {
     let listed = end.target.versions_of(key).await.map_err(|e| e.to_string())?;
     let rows = end.journal.mapped(&end.link, Some(key), Some(key), PAGE_MAX).await.map_err(|e| e.to_string())?;
-    let is_there = |row: &Mapped| listed.iter().any(|s| s.remote_id == row.remote_id);
+    let is_there = |row: &Mapped| row.state != HIDDEN && listed.iter().any(|s| s.remote_id == row.remote_id);
     Ok(rows.into_iter().filter(is_there).map(|row| (row.version_id, item(row))).collect())
 }

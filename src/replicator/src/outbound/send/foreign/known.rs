@@ -2,6 +2,7 @@
 //! target version IDs and, once fetched, the target's version listing. All updates to the map go through this module, and
 //! require the link's lease.
 use super::align::{self, Ours, Theirs};
+use super::hide::plan::HIDDEN;
 use super::{End, Failed};
 use crate::outbound::send::claim::LinkClaim;
 use crate::outbound::send::push::Route;
@@ -11,6 +12,7 @@ use isthmus_backend::s3::Identity;
 use isthmus_backend::s3::list::RemoteVersion;
 use isthmus_backend::s3::send::NULL;
 use isthmus_journal::Mapped;
+use isthmus_link::cover::{self, MARKER};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_model::version::{Version, VersionId, VersionKind};
@@ -30,6 +32,8 @@ pub struct Known<'a> {
     /// differs. Each entry has the local version ID and the ID at the target.
     strays: Vec<(VersionId, String)>,
     has_looked: bool,
+    /// The key's listing, until the link writes to the key.
+    listed: Option<Vec<RemoteVersion>>,
 }
 
 impl<'a> Known<'a> {
@@ -49,6 +53,7 @@ impl<'a> Known<'a> {
             rows: BTreeMap::from([(newest.version_id, newest)]),
             strays: Vec::new(),
             has_looked: true,
+            listed: None,
         }
     }
 
@@ -68,9 +73,12 @@ impl<'a> Known<'a> {
         let rows = end.journal.mapped(&end.link, Some(key), Some(key), ROWS_MAX).await?;
         let rows = rows.into_iter().map(|row| (row.version_id, row)).collect();
         let (bucket, key) = (bucket.into(), key.into());
-        Ok(Known { end, claim, store, bucket, key, rows, strays: Vec::new(), has_looked: false })
+        Ok(Known { end, claim, store, bucket, key, rows, strays: Vec::new(), has_looked: false, listed: None })
     }
 
+    pub(crate) fn key(&self) -> &str {
+        &self.key
+    }
     pub(crate) fn of(&self, id: VersionId) -> Option<&Mapped> {
         self.rows.get(&id)
     }
@@ -113,7 +121,47 @@ impl<'a> Known<'a> {
         let listed = self.end.target.versions_of(&self.key).await?;
         self.learn(&listed, &before).await?;
         self.has_looked = true;
+        self.listed = Some(listed);
         Ok(())
+    }
+
+    /// Returns the key's current listing, with which the map then agrees.
+    pub(crate) async fn take_listing(&mut self) -> Result<Vec<RemoteVersion>, Failed> {
+        if self.listed.is_none() {
+            self.has_looked = false;
+            self.strays.clear();
+            self.refresh_from_target().await?;
+        }
+        Ok(self.listed.take().unwrap_or_default())
+    }
+
+    pub(crate) fn forget_listing(&mut self) {
+        self.listed = None;
+    }
+
+    /// Returns the target's ID of the key's covering marker, if the listing has shown that on top.
+    pub(crate) fn covering_marker(&self) -> Option<String> {
+        let top = self.listed.as_ref()?.first()?;
+        (self.of(MARKER)?.remote_id == top.remote_id).then(|| top.remote_id.clone())
+    }
+
+    /// Returns the map's entry for a deleted version, or else a new one if the target has a stray or unlisted copy of it.
+    pub(crate) async fn locate(&self, version: &Version) -> Result<Option<Mapped>, Failed> {
+        if let Some(row) = self.of(version.id) {
+            return Ok(Some(row.clone()));
+        }
+        let remote_id = match self.strays.iter().find(|(id, _)| *id == version.id) {
+            Some((_, remote_id)) => Some(remote_id.clone()),
+            None => self.hidden_id(version.id).await?,
+        };
+        let born = version.birth.as_ref().map_or(version.max_hlc(), |birth| birth.order.hlc).bits();
+        Ok(remote_id.map(|remote_id| Mapped {
+            key: self.key.clone(),
+            version_id: version.id,
+            remote_id,
+            born,
+            state: 0,
+        }))
     }
 
     /// Works like [`Known::refresh_from_target`], but needs no request of its own for a key that is new to the target.
@@ -154,12 +202,14 @@ impl<'a> Known<'a> {
             let Some(head) = self.end.target.head(&self.key, &object.remote_id).await? else { continue };
             let identity =
                 if head.identity.is_some() { head.identity } else { self.identify_by_version_id(object).await? };
-            let Some(identity) = identity else { continue };
-            if self.is_stray(object, identity.version_id).await? {
-                self.strays.push((identity.version_id, object.remote_id.clone()));
-            } else if !self.rows.contains_key(&identity.version_id) {
+            let named = identity.map(|identity| (identity.version_id, identity.born));
+            let claimed = named.map_or_else(|| version_id_of(&self.key, &object.remote_id), |(id, _)| id);
+            let Some((id, born)) = self.original_of(claimed).await?.or(named) else { continue };
+            if self.is_stray(object, id).await? {
+                self.strays.push((id, object.remote_id.clone()));
+            } else if self.rows.get(&id).is_none_or(|row| is_above(listed, &object.remote_id, &row.remote_id)) {
                 // If there are two copies of a version, the newer one counts.
-                added.push(self.add_found(identity.version_id, &object.remote_id, identity.born));
+                added.push(self.add_found(id, &object.remote_id, born));
             }
         }
         if !markers.is_empty() {
@@ -169,6 +219,16 @@ impl<'a> Known<'a> {
             self.end.journal.remap(&self.end.link, self.claim.epoch, &added, &[]).await?;
         }
         Ok(())
+    }
+
+    /// If `id` is that of a cover, returns the version that it repeats and its own date. A cover that a restore has brought here is
+    /// a version like any other.
+    async fn original_of(&self, id: VersionId) -> Result<Option<(VersionId, u64)>, Failed> {
+        if self.end.target.is_mirror() || self.store.stat(&self.bucket, &self.key, id).await?.is_some() {
+            return Ok(None);
+        }
+        let records = self.store.stretch(&self.bucket, &self.key, None, 1).await?.versions;
+        Ok(records.iter().find_map(|record| Some((record.id, cover::date(id, &self.key, record.id)?.bits()))))
     }
 
     /// Identifies the local version of a target object that lacks isthmus's metadata, by its version ID. That works if
@@ -193,17 +253,13 @@ impl<'a> Known<'a> {
         Ok(version.is_some_and(|version| version.is_live() && self.end.target.differs(object, &version)))
     }
 
-    /// Deletes the duplicate copies of a version at the target, except the one with the version ID `but`.
+    /// Deletes the duplicate copies of a live version at the target, except the one with the version ID `but`.
     pub(crate) async fn delete_duplicates(&mut self, version: &Version, but: &str) -> Result<(), Failed> {
         let (of_it, others) = std::mem::take(&mut self.strays).into_iter().partition(|(id, _)| *id == version.id);
         self.strays = others;
         for (_, remote_id) in of_it.into_iter().filter(|(_, remote_id)| remote_id != but) {
             self.check_lease()?;
-            if version.is_live() {
-                self.end.remove_duplicate(version, &remote_id).await?;
-            } else {
-                self.end.target.purge(version, &remote_id).await?;
-            }
+            self.end.remove_duplicate(version, &remote_id).await?;
         }
         Ok(())
     }
@@ -227,8 +283,14 @@ impl<'a> Known<'a> {
         let mut found = Vec::from_iter(restored.into_iter().map(|(id, s)| self.add_found(id, &s.remote_id, born(id))));
 
         let ours: Vec<Ours> = versions.iter().map(|v| self.ours(v)).collect();
-        let theirs: Vec<Theirs> =
-            listed.iter().rev().map(|s| Theirs { remote_id: s.remote_id.clone(), is_marker: s.is_marker }).collect();
+        let hidden: BTreeSet<&String> =
+            self.rows().filter(|row| row.state == HIDDEN).map(|row| &row.remote_id).collect();
+        let theirs: Vec<Theirs> = listed
+            .iter()
+            .rev()
+            .filter(|s| !hidden.contains(&s.remote_id))
+            .map(|s| Theirs { remote_id: s.remote_id.clone(), is_marker: s.is_marker })
+            .collect();
         let pairs = align::markers(&ours, &theirs);
         found.extend(pairs.into_iter().map(|(id, remote_id)| self.add_found(id, &remote_id, born(id))));
         Ok(found)
@@ -255,4 +317,9 @@ impl<'a> Known<'a> {
         let known: BTreeSet<&String> = self.rows.values().map(|row| &row.remote_id).collect();
         listed.iter().filter(|s| !known.contains(&s.remote_id)).collect()
     }
+}
+
+/// Whether a listing, which is ordered newest first, has both versions and `upper` before `lower`.
+fn is_above(listed: &[RemoteVersion], upper: &str, lower: &str) -> bool {
+    listed.iter().skip_while(|it| it.remote_id != upper).skip(1).any(|it| it.remote_id == lower)
 }

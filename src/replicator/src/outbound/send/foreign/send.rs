@@ -4,7 +4,7 @@
 use super::known::Known;
 use super::parts::PartSender;
 use super::slices::{SLICE_BYTES, read_in_slices};
-use super::{End, Failed, state, update};
+use super::{End, Failed, as_sent, state, update};
 use crate::outbound::send::push::Route;
 use isthmus_backend as store;
 use isthmus_backend::s3;
@@ -12,6 +12,7 @@ use isthmus_backend::s3::send::{NULL, PutOptions};
 use isthmus_backend::s3::upload::Parts;
 use isthmus_journal::{Mapped, Upload};
 use isthmus_link::Settings;
+use isthmus_link::cover::MARKER;
 use storage_model::version::{Birth, Version, VersionKind};
 use storage_object::Body;
 
@@ -25,24 +26,58 @@ pub(crate) async fn version(
     version: &Version,
 ) -> Result<(), Failed> {
     let Some(version) = route.prepared(settings, version).await? else { return Ok(()) };
-    let version = &*version;
-    let birth = version.birth.as_ref().expect("only versions with a creation record are sent");
+    write(end, route, settings, known, &version, None).await
+}
+
+/// Sends an object again as a cover with this date, which then counts as its replica. The earlier replica stays.
+pub(super) async fn repeat(
+    end: &End,
+    route: &Route,
+    settings: &Settings,
+    known: &mut Known<'_>,
+    version: &Version,
+    millis: u64,
+) -> Result<(), Failed> {
+    // The object may be one that another site's link has sent.
+    let relaying = Settings { forward_all: true, ..settings.clone() };
+    let Some(version) = route.prepared(&relaying, version).await? else { return Ok(()) };
+    write(end, route, settings, known, &version, Some(millis)).await
+}
+
+async fn write(
+    end: &End,
+    route: &Route,
+    settings: &Settings,
+    known: &mut Known<'_>,
+    version: &Version,
+    cover_millis: Option<u64>,
+) -> Result<(), Failed> {
+    let sent = as_sent(settings, version, cover_millis);
+    let birth = sent.birth.as_ref().expect("only versions with a creation record are sent");
     known.check_lease()?;
     if birth.encryption.is_some() && !birth.is_sealed_by_store() {
         let why = "objects encrypted with a customer-provided key (SSE-C) cannot be sent to an external S3 target; exclude this object from the rule";
         return Err(s3::Error::Refused(why.into()).into());
     }
-    if version.id.is_null() && end.target.dialect().keeps_ids() {
+    if sent.id.is_null() && end.target.dialect().keeps_ids() {
         check_overwrites_nothing(end, &version.key, birth).await?;
     }
+
+    // A marker takes over the covering marker on top. Ceph would create no second one, and if the target is a site that sends to
+    // this one, the marker is that cover itself.
+    let may_take_over = birth.kind == VersionKind::DeleteMarker && !end.target.dialect().orders_by_time();
+    let taken_over = known.covering_marker().filter(|_| may_take_over);
+    known.forget_listing();
+
     // An ETag that ends in `-N` belongs to an object uploaded in N parts.
     let is_in_parts = birth.etag.contains('-');
-    let remote_id = match birth.kind {
-        VersionKind::DeleteMarker => match known.hidden_id(version.id).await? {
-            Some(hidden) => hidden,
-            None => end.target.put_marker(version).await?,
-        },
-        VersionKind::Object => {
+    let remote_id = match (birth.kind, taken_over) {
+        (VersionKind::DeleteMarker, Some(remote_id)) => {
+            known.remove(MARKER).await?;
+            remote_id
+        }
+        (VersionKind::DeleteMarker, None) => marker(end, known, version).await?,
+        (VersionKind::Object, _) => {
             let body = match body(end, route, version, birth).await {
                 Ok(body) => body,
                 Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) => {
@@ -52,9 +87,8 @@ pub(crate) async fn version(
                 Err(e) => return Err(e.into()),
             };
             let terms = PutOptions { object_lock: settings.object_lock, now_millis: end.clock.now_millis() };
-            let sent = Version { tags: version.tags.clone().filter(|_| settings.object_tags), ..version.clone() };
             match body {
-                Some(body) if is_in_parts => parts(end, route, known, &sent, birth, &terms, body).await?,
+                Some(body) if is_in_parts => parts(end, route, known, version, &sent, birth, &terms, body).await?,
                 body => {
                     let _upload = end.window.start_upload();
                     end.target.put(&sent, birth, &terms, body).await?
@@ -69,11 +103,22 @@ pub(crate) async fn version(
     let state = if needs_update { 0 } else { state(settings, version) };
     let row = Mapped { key, version_id: version.id, remote_id, born, state };
     known.set(row.clone()).await?;
-    known.delete_duplicates(version, &row.remote_id).await?;
+    if cover_millis.is_none() {
+        known.delete_duplicates(version, &row.remote_id).await?;
+    }
     if needs_update {
         update(end, settings, known, version, version).await?;
     }
     Ok(())
+}
+
+/// Creates a delete marker, and returns its ID at the target.
+pub(super) async fn marker(end: &End, known: &Known<'_>, version: &Version) -> Result<String, Failed> {
+    if let Some(unlisted) = known.hidden_id(version.id).await? {
+        return Ok(unlisted);
+    }
+    known.check_lease()?;
+    Ok(end.target.put_marker(version).await?)
 }
 
 /// Whether the target must hold tags or locks for a version. The tag that identifies a version counts too.
@@ -110,11 +155,13 @@ async fn body(end: &End, route: &Route, version: &Version, birth: &Birth) -> Res
     Ok(Some(route.limits.pace(body)))
 }
 
-/// Continues the upload recorded in the journal, or begins one. Returns the id of the resulting object.
+/// Continues the upload recorded in the journal, or begins one. Returns the id of the resulting object. The data is that of
+/// `original`, which differs from `version` if that is a cover.
 async fn parts(
     end: &End,
     route: &Route,
     known: &Known<'_>,
+    original: &Version,
     version: &Version,
     birth: &Birth,
     terms: &PutOptions,
@@ -134,7 +181,7 @@ async fn parts(
         }
         (id, Parts::new())
     };
-    let sender = PartSender { end, known, version, upload_id: &upload_id, held };
+    let sender = PartSender { end, known, version: original, upload_id: &upload_id, held };
     let sent = if end.target.is_distant() && route.store.pieces().is_some() {
         drop(body);
         sender.in_parallel(&birth.parts, route).await?

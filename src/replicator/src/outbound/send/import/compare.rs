@@ -122,6 +122,7 @@ fn compare(policy: &Policy, sides: &[Stretch; 2], end: Option<&str>, now_millis:
         };
         let what = match policy.plan(wanted, held, now_millis) {
             Step::Copy(marker) if policy.has_marker(&marker, of_key(0), of_key(1)) => continue,
+            Step::Copy(object) if policy.is_needless_cover(&object, of_key(1)) => continue,
             Step::Equal => {
                 orders.extend(theirs.zip(ours).map(|(theirs, ours)| (key, &theirs.order, &ours.order)));
                 continue;

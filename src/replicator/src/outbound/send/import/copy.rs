@@ -11,7 +11,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use isthmus_backend::external::{Digester, ExternalStore, Opened};
 use isthmus_backend::s3::distance::{CONNECTIONS_MIN, Distance};
 use isthmus_backend::{self as store, Applied, Body, PieceLayout, Pieces};
-use isthmus_link::{Outcome, weight_of};
+use isthmus_link::{Outcome, cover, weight_of};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -129,6 +129,12 @@ impl Transfer {
             (Step::Equal, _) => Ok(Outcome::AlreadyPresent),
             (Step::Excluded | Step::Stuck(_), _) => Ok(Outcome::Superseded),
             (Step::Copy(version), Some((wanted, birth))) if birth.kind == VersionKind::Object => {
+                if cover::has_form(&version) {
+                    let [_, ours] = self.importer.read(&self.key, None, 1).boxed().await?;
+                    if self.policy.is_needless_cover(&version, &ours.versions) {
+                        return Ok(Outcome::AlreadyPresent);
+                    }
+                }
                 let size = birth.size_bytes;
                 let layout = PieceLayout::about(size, PIECE_BYTES).filter(|_| size > WHOLE_BYTES_MAX);
                 let layout = layout.map(|layout| layout.for_key(&version.key));

@@ -2,6 +2,7 @@
 //!
 //! Tags, locks and deletes are compared by value and stamped here. The catalog's own stamps only say when a change was
 //! noticed, and a catalog that is rebuilt has different ones.
+use isthmus_link::cover;
 use storage_model::version::guard::RetentionMode;
 use storage_model::version::{Birth, Guards, Hlc, Order, Origin, Purges, Stamp, Tags, Version, VersionKind, merge};
 
@@ -65,6 +66,20 @@ impl Policy {
             let is_marker = next.birth.as_ref().is_some_and(|birth| birth.kind == VersionKind::DeleteMarker);
             is_marker && theirs.iter().filter(of_key).all(|it| it.id != next.id)
         })
+    }
+
+    /// Whether a copy's object is a cover that the local bucket must not get, because it knows the delete of the repeated version
+    /// or of a hidden one. `ours` must include all records of the key.
+    pub fn is_needless_cover(&self, version: &Version, ours: &[Version]) -> bool {
+        if !self.only_adds || !cover::has_form(version) {
+            return false;
+        }
+        let mut of_key = ours.iter().filter(|it| it.key == version.key);
+        let Some(original) = of_key.clone().find(|it| cover::date(version.id, &it.key, it.id).is_some()) else {
+            return false;
+        };
+        let is_hidden = |it: &Version| it.purged().is_some() && time(it) > time(original) && time(it) < time(version);
+        original.purged().is_some() || of_key.any(is_hidden)
     }
 
     /// Returns the tombstone that keeps an overwritten null version from being retained under another ID.

@@ -130,3 +130,15 @@ fn a_restore_recognizes_a_delete_marker_by_the_object_that_it_hides() {
     assert!(!has(&[object(1, 10, "a"), marker(2, 50)]), "that is another marker of the copy");
     assert!(!has(&[object(1, 10, "a"), object(5, 70, "new"), marker(4, 80)]), "that one hides a new object");
 }
+
+#[test]
+fn a_restore_leaves_out_a_cover_only_if_the_bucket_knows_a_delete_below_it() {
+    let restore = Policy { only_adds: true, ..policy(false) };
+    let (good, bad) = (object(1, 10, "good"), object(2, 20, "bad"));
+    let repeated = cover::of(&good, 21);
+    let purged = |version: &Version| Version { purges: stamp(30).into(), ..version.clone() };
+    assert!(!restore.is_needless_cover(&repeated, &[]));
+    assert!(!restore.is_needless_cover(&repeated, &[good.clone(), bad.clone()]));
+    assert!(restore.is_needless_cover(&repeated, &[good.clone(), purged(&bad)]));
+    assert!(restore.is_needless_cover(&repeated, &[purged(&good)]));
+}
