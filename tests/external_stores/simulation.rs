@@ -102,6 +102,7 @@ fn link_settings(from: &Origin, to: &Origin) -> isthmus_link::Settings {
         peer_origin: to.clone(),
         delete_markers: true,
         version_deletes: true,
+        deletes_since: None,
         object_tags: true,
         object_lock: true,
         yields_to: Vec::new(),

@@ -141,6 +141,7 @@ fn reads(bucket: &str) -> Vec<Message> {
             forward_all: true,
             delete_markers: true,
             version_deletes: true,
+            deletes_since: None,
             object_tags: true,
             object_lock: true,
             since: None,

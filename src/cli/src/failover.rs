@@ -360,7 +360,6 @@ fn text(cost: &Cost, format: Format) -> String {
     let has_sent_all = cost.unsent_versions == 0 && cost.links.iter().all(|l| l.versions == Some(0));
     let verdict = match cost.versions {
         Some(_) if has_sent_all && let Some(why) = cost.findings.wrong_at_peer() => format!("DIFFERENT  {why}"),
-        Some(_) if has_sent_all && let Some(why) = cost.findings.withheld() => format!("WITHHELD  {why}"),
         Some(0) if deleted.is_none() => format!(
             "NOTHING  would be lost now: every write that the rules select was delivered to {}{state}; deletes made \
              there have not been checked yet",

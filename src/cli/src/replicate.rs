@@ -157,7 +157,6 @@ impl Args {
 enum State {
     Replicated,
     Sent,
-    Withheld,
     Started,
     Waiting,
     Partial,
@@ -170,7 +169,7 @@ impl State {
     fn code(self, is_strict: bool) -> u8 {
         match self {
             State::Replicated => exit::OK,
-            State::Sent | State::Withheld if !is_strict => exit::OK,
+            State::Sent if !is_strict => exit::OK,
             State::Unknown => exit::UNKNOWN,
             _ => exit::DEGRADED,
         }

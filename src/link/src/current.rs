@@ -3,6 +3,7 @@
 //! Unlike a projection, this ignores who wrote a version and what a link would send. The rules only explain a difference.
 use super::Filter;
 use super::hiding::{Hiding, History, order_as_tuple};
+use super::scope::sends_deletes_of;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_model::version::{Birth, Hlc, Order, Origin, Version, VersionKind};
@@ -42,6 +43,9 @@ pub struct KeyState {
     /// Set if this site has permanently deleted the other site's current version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted_other: Option<Deleter>,
+    /// When it did that, in Unix milliseconds. Release 0.4.0 does not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted_at: Option<u64>,
 }
 
 impl KeyState {
@@ -53,10 +57,10 @@ impl KeyState {
             let tags = version.tags.as_ref().map(|tags| tags.set.clone()).unwrap_or_default();
             Some(Current { order: birth.order.clone(), etag, tags })
         });
-        let deleted_other = other.and_then(|other| deleter(history, &other.order));
+        let (deleted_other, deleted_at) = other.and_then(|other| deletion(history, &other.order)).unzip();
         let restored_at = history.restored_at().map(Hlc::bits);
         let unmarked_at = history.unmarked_at().map(Hlc::bits);
-        KeyState { current, hiding: history.hiding(), restored_at, unmarked_at, deleted_other }
+        KeyState { current, hiding: history.hiding(), restored_at, unmarked_at, deleted_other, deleted_at }
     }
 
     pub fn object(&self) -> Option<&Current> {
@@ -92,7 +96,8 @@ pub struct CopiedMarker<'a> {
     pub is_needed: bool,
 }
 
-fn deleter(history: &History, order: &Order) -> Option<Deleter> {
+/// Returns what has permanently deleted a version, and when.
+fn deletion(history: &History, order: &Order) -> Option<(Deleter, u64)> {
     let birth = Some(Birth::blank(order.clone(), VersionKind::Object));
     let version = Version { birth, ..Version::blank(&history.versions().first()?.key, order.version_id) };
     // Every write of the null version has that ID, so only a tombstone that names this write counts.
@@ -100,7 +105,7 @@ fn deleter(history: &History, order: &Order) -> Option<Deleter> {
         |it: &&Version| !it.id.is_null() || it.birth.as_ref().is_some_and(|it| it.base.as_ref() == Some(order));
     let records = [Some(version.id), version.displaced_id()].into_iter().filter_map(|id| history.find(id?));
     let purge = records.filter(is_meant).find_map(Version::purged)?;
-    Some(if purge.origin.is_lifecycle() { Deleter::Lifecycle } else { Deleter::Client })
+    Some((if purge.origin.is_lifecycle() { Deleter::Lifecycle } else { Deleter::Client }, purge.hlc.millis()))
 }
 
 /// What one rule sends to the other site.
@@ -114,6 +119,9 @@ pub struct Sending {
     pub filter: Filter,
     pub delete_markers: bool,
     pub version_deletes: bool,
+    /// See [`crate::Settings::deletes_since`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deletes_since: Option<u64>,
     pub relays: bool,
     /// The rule skips the versions that were written before this time.
     pub since: Option<u64>,
@@ -172,6 +180,10 @@ pub enum Cause {
     OneWay,
     /// The object was deleted or replaced at this site, which only receives it.
     ChangedAtDestination,
+    /// The permanent delete is older than the site's upgrade, or than a rule that skips existing objects.
+    EarlierPurge,
+    /// The site only receives the bucket, and keeps an object that its source's lifecycle rules have expired.
+    Archived,
     /// The rule does not send permanent deletes.
     WithheldPurge,
     /// The rule does not send delete markers.
@@ -220,6 +232,13 @@ impl End<'_> {
     fn sends_markers(&self) -> bool {
         self.rule.is_some_and(|rule| rule.sends_markers_of(&rule.filter.prefix))
     }
+
+    /// Whether the site's rule sends its permanent delete of the other site's current version.
+    fn sends_purge(&self) -> bool {
+        let at = self.state.deleted_at.unwrap_or(u64::MAX);
+        let sends = |rule: &Sending| sends_deletes_of(rule.version_deletes, rule.deletes_since, at);
+        self.rule.is_some_and(|rule| sends(rule) && rule.since <= Some(at))
+    }
 }
 
 impl ComparedPair {
@@ -243,9 +262,12 @@ impl ComparedPair {
             Some((side, _)) => (*side, Cause::Revived),
             None => explain(newer, older, newest)?,
         };
+        let (lacking, other) = if side == Side::Here { (here, there) } else { (there, here) };
+        let is_archive = lacking.rule.is_none() && other.rule.is_some();
+        let cause = if cause == Cause::Expired && is_archive { Cause::Archived } else { cause };
         let is_about_object = matches!(cause, Cause::Revived | Cause::ChangedAtDestination);
         let version = if is_about_object { object.order.clone() } else { newest.order.clone() };
-        let rule = if side == Side::Here { there.rule } else { here.rule }.map(|it| it.rule.clone());
+        let rule = other.rule.map(|it| it.rule.clone());
         let hiding = revived.map(|(_, hiding)| hiding.clone());
         Some(Mismatch { key: key.into(), side, cause, version, rule, hiding })
     }
@@ -253,8 +275,7 @@ impl ComparedPair {
     /// If `site` serves a deleted object, returns its side and the delete marker that it needs. The marker comes from
     /// its own history or from the `other` site.
     fn marker_for_revived<'a>(&self, site: End<'a>, other: End<'a>) -> Option<(Side, &'a Hiding)> {
-        let sends_purge =
-            other.state.deleted_other == Some(Deleter::Client) && other.rule.is_some_and(|it| it.version_deletes);
+        let sends_purge = other.state.deleted_other == Some(Deleter::Client) && other.sends_purge();
         let may_take = |it: &&Hiding| other.sends_markers() && !sends_purge && it.is_shared(self.expiries_until);
         let mut markers = site.state.hiding.iter().chain(other.state.hiding.iter().filter(may_take));
         markers.find(|hiding| site.state.needs(hiding)).map(|hiding| (site.side, hiding))
@@ -276,8 +297,11 @@ fn explain(newer: End<'_>, older: End<'_>, newest: &Current) -> Option<(Side, Ca
         (Some(Deleter::Lifecycle), ..) => (newer.side, Cause::Expired),
         (Some(Deleter::Client), None, _) if is_marker => (newer.side, Cause::OneWay),
         (Some(Deleter::Client), None, _) => (older.side, Cause::ChangedAtDestination),
-        (Some(Deleter::Client), Some(rule), _) if rule.version_deletes || is_marker && older.sends_markers() => {
+        (Some(Deleter::Client), Some(_), _) if older.sends_purge() || is_marker && older.sends_markers() => {
             (newer.side, Cause::Pending)
+        }
+        (Some(Deleter::Client), Some(rule), _) if rule.version_deletes || rule.deletes_since.is_some() => {
+            (newer.side, Cause::EarlierPurge)
         }
         (Some(Deleter::Client), Some(_), _) => (newer.side, Cause::WithheldPurge),
         (None, ..) if is_expired => (older.side, Cause::Expired),

@@ -91,9 +91,11 @@ impl Existing {
             self.pass = None;
             let earlier = self.since.take();
             let remade = earlier.as_ref().and_then(|s| s.remade);
-            let at = earlier.filter(|s| scope.is_within(&s.scope)).map_or(now, |s| s.at);
+            // Permanent deletes come and go with the peer's release, which must not make the link forget its objects.
+            // Continuous verification sends those that it has skipped.
+            let at = earlier.filter(|s| scope.has_objects_within(&s.scope)).map_or(now, |s| s.at);
             match sent {
-                Some(sent) if scope.is_within(&sent) => self.covered = Some(scope),
+                Some(sent) if scope.has_objects_within(&sent) => self.covered = Some(scope),
                 _ => self.since = Some(Since { at, scope, remade }),
             }
             return;

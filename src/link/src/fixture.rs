@@ -13,6 +13,7 @@ pub fn settings() -> Settings {
         peer_origin: Origin::new("there"),
         delete_markers: true,
         version_deletes: true,
+        deletes_since: None,
         object_tags: true,
         object_lock: true,
         yields_to: Vec::new(),

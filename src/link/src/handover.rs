@@ -67,7 +67,7 @@ impl Unfinished {
 
     /// Returns the time since which every change in `scope` is replicated, once a link with that scope has sent this backlog.
     fn start_of(&self, scope: &Scope) -> Millis {
-        if self.floor.is_none() || scope.is_within(&self.scope) {
+        if self.floor.is_none() || scope.has_objects_within(&self.scope) {
             self.since
         } else {
             self.since.max(self.committed_through.saturating_add(1))

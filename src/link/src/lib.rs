@@ -144,8 +144,12 @@ pub struct Settings {
     pub peer_origin: storage_model::version::Origin,
     /// Whether delete markers are replicated.
     pub delete_markers: bool,
-    /// Whether permanent deletes of data are replicated. The removal of a delete marker follows `delete_markers`.
+    /// Whether permanent deletes of data are replicated, whenever they were made. The removal of a delete marker follows
+    /// `delete_markers`.
     pub version_deletes: bool,
+    /// Without `version_deletes`, the permanent deletes made from this time on are still replicated. It is the time of the
+    /// upgrade with which the link began to send them.
+    pub deletes_since: Option<Millis>,
     /// Whether object tags are replicated.
     pub object_tags: bool,
     /// Whether retention and legal hold are replicated.

@@ -26,6 +26,8 @@ pub struct Projection {
     pub forward_all: bool,
     pub delete_markers: bool,
     pub version_deletes: bool,
+    /// See [`Settings::deletes_since`].
+    pub deletes_since: Option<u64>,
     /// Whether object tags are compared.
     pub object_tags: bool,
     /// Whether retention and legal hold are compared.
@@ -47,6 +49,7 @@ impl Projection {
             forward_all: settings.forward_all,
             delete_markers: settings.delete_markers,
             version_deletes: settings.version_deletes,
+            deletes_since: settings.deletes_since,
             object_tags: settings.object_tags,
             object_lock: settings.object_lock,
             since: None,
@@ -89,7 +92,7 @@ impl Projection {
 
     /// Whether the link's delete options let it replicate this permanent delete. The site that made the delete is not checked.
     pub fn sends_purge(&self, purge: &Stamp) -> bool {
-        sends_purge(self.delete_markers, self.version_deletes, purge)
+        sends_purge(self.delete_markers, self.version_deletes, self.deletes_since, purge)
     }
 
     /// Returns a version's comparison item at the site that responds to a comparison. The item lists all Object Lock
@@ -246,6 +249,7 @@ impl Projection {
             forward_all: false,
             delete_markers: true,
             version_deletes: true,
+            deletes_since: None,
             object_tags: true,
             object_lock: true,
             since: None,

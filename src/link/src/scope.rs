@@ -2,7 +2,7 @@
 //!
 //! This is the only place where the sender prevents replication loops. A change outside the scope is skipped and never
 //! delays the link.
-use super::{Change, Settings};
+use super::{Change, Millis, Settings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_core::feed::Interest;
@@ -52,7 +52,12 @@ pub struct Scope {
     /// The filters of higher-priority rules, whose versions this link skips.
     pub yields_to: Vec<Filter>,
     pub delete_markers: bool,
+    /// Whether permanent deletes of any age are replicated.
     pub version_deletes: bool,
+    /// Whether the link sends delete markers, but not even the permanent deletes since the upgrade. A scope that an earlier
+    /// release has saved has skipped none of those, so an upgrade does not widen it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_later_deletes: bool,
     /// Whether tags are replicated. Journals from older releases lack this field, and those releases always replicated tags.
     #[serde(default = "default_true")]
     pub object_tags: bool,
@@ -73,7 +78,15 @@ impl Settings {
     }
     /// Whether the link sends this permanent delete.
     pub fn sends_purge(&self, purge: &Stamp) -> bool {
-        sends_purge(self.delete_markers, self.version_deletes, purge)
+        sends_purge(self.delete_markers, self.version_deletes, self.deletes_since, purge)
+    }
+    /// Whether the link sends the permanent deletes of data that were made at this time.
+    pub fn sends_deletes_of(&self, at: Millis) -> bool {
+        sends_deletes_of(self.version_deletes, self.deletes_since, at)
+    }
+    /// Whether the link sends the permanent deletes of data that clients make now.
+    pub fn sends_deletes(&self) -> bool {
+        self.version_deletes || self.deletes_since.is_some()
     }
     /// The scope of changes that a link with these settings replicates.
     pub fn scope(&self) -> Scope {
@@ -82,6 +95,7 @@ impl Settings {
             yields_to: self.yields_to.clone(),
             delete_markers: self.delete_markers,
             version_deletes: self.version_deletes,
+            skips_later_deletes: self.delete_markers && !self.sends_deletes(),
             object_tags: self.object_tags,
             object_lock: self.object_lock,
             forward_all: self.forward_all,
@@ -100,17 +114,35 @@ impl Scope {
         self.filter.is_within(&outer.filter)
             && (outer.delete_markers || !self.delete_markers)
             && (outer.version_deletes || !self.version_deletes)
+            && (outer.has_later_deletes() || !self.has_later_deletes())
             && (outer.object_tags || !self.object_tags)
             && (outer.object_lock || !self.object_lock)
             && (outer.forward_all || !self.forward_all)
             && outer.yields_to.iter().all(|left| !left.meets(&self.filter) || is_left_out(left))
     }
 
+    /// Whether `outer` covers everything in this scope, apart from permanent deletes.
+    pub(super) fn has_objects_within(&self, outer: &Scope) -> bool {
+        self.is_within(&Scope { version_deletes: true, ..outer.clone() })
+    }
+
+    fn has_later_deletes(&self) -> bool {
+        self.version_deletes || self.delete_markers && !self.skips_later_deletes
+    }
+
+    /// Whether a link with these settings sends this type of version, or its permanent delete, under this scope.
+    fn includes_kind(&self, settings: &Settings, version: &Version) -> bool {
+        let since = settings.deletes_since.filter(|_| self.has_later_deletes());
+        let is_sent = |purge: &Stamp| sends_purge(self.delete_markers, self.version_deletes, since, purge);
+        let is_marker = version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker);
+        version.purged().is_none_or(is_sent) && (self.delete_markers || !is_marker)
+    }
+
     /// Whether a link with these settings sends `version` under this scope.
     pub(super) fn includes(&self, settings: &Settings, version: &Version) -> bool {
         self.filter.covers(version)
             && !self.yields_to.iter().any(|higher| higher.covers(version))
-            && sends_kind(self.delete_markers, self.version_deletes, version)
+            && self.includes_kind(settings, version)
             && is_ours_to_send(settings, self.forward_all, version)
     }
 
@@ -149,9 +181,10 @@ pub fn why_not(settings: &Settings, version: &Version) -> Option<&'static str> {
             "a rule with higher priority replicates this version"
         }
         () if !settings.delete_markers && is_marker => "the rule does not replicate delete markers",
-        () if !sends_kind(settings.delete_markers, settings.version_deletes, version) => {
-            "the rule does not replicate permanent deletes"
+        () if !scope.includes_kind(settings, version) && settings.sends_deletes() => {
+            "the rule does not replicate the permanent deletes from before this site's upgrade"
         }
+        () if !scope.includes_kind(settings, version) => "the rule does not replicate permanent deletes",
         () if version.is_by_lifecycle() => {
             "a lifecycle rule made this change, and each site applies lifecycle rules independently"
         }
@@ -175,16 +208,14 @@ fn is_ours_to_send(settings: &Settings, forward_all: bool, version: &Version) ->
     if forward_all { !version.is_wholly_of(&settings.peer_origin) } else { version.has_origin(&settings.own_origin) }
 }
 
-fn sends_kind(delete_markers: bool, version_deletes: bool, version: &Version) -> bool {
-    let is_marker = version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker);
-    version.purged().is_none_or(|purge| sends_purge(delete_markers, version_deletes, purge))
-        && (delete_markers || !is_marker)
-}
-
 /// Whether a rule with these options replicates a permanent delete. Removing a delete marker deletes no data, so it is
 /// replicated whenever delete markers are.
-pub(super) fn sends_purge(delete_markers: bool, version_deletes: bool, purge: &Stamp) -> bool {
-    version_deletes || delete_markers && purge.removes_marker()
+pub(super) fn sends_purge(delete_markers: bool, version_deletes: bool, since: Option<Millis>, purge: &Stamp) -> bool {
+    sends_deletes_of(version_deletes, since, purge.hlc.millis()) || delete_markers && purge.removes_marker()
+}
+
+pub(super) fn sends_deletes_of(version_deletes: bool, since: Option<Millis>, at: Millis) -> bool {
+    version_deletes || since.is_some_and(|since| since <= at)
 }
 
 /// Returns the size of the object data to send, which is 0 for delete markers and permanently deleted versions.
@@ -214,7 +245,7 @@ pub(super) fn room(weight: u64) -> u64 {
 
 /// Whether the old and new settings select different changes. If so, changes that were already read must be filtered again.
 pub(super) fn is_altered(old: &Settings, new: &Settings) -> bool {
-    let origins = |s: &Settings| (s.own_origin.clone(), s.peer_origin.clone(), s.existing_objects);
+    let origins = |s: &Settings| (s.own_origin.clone(), s.peer_origin.clone(), s.existing_objects, s.deletes_since);
     old.scope() != new.scope() || origins(old) != origins(new)
 }
 

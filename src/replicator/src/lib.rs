@@ -63,6 +63,7 @@ use state::health::Health;
 use state::readiness::{Phase, Readiness};
 use state::suspensions::SuspensionStore;
 use state::tasks::Tasks;
+use state::upgrade::Upgrade;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -108,6 +109,7 @@ pub struct Replicator {
     pub(crate) received: Arc<monitoring::received::Receipts>,
     lifecycle_sources: LifecycleSources,
     suspensions: Arc<SuspensionStore>,
+    upgrade: Arc<Upgrade>,
     verifications: Arc<Verifications>,
     pub jobs: Arc<Jobs>,
     pub migrations: Arc<operations::migration::Migrations>,
@@ -169,6 +171,7 @@ impl Replicator {
         let received = monitoring::received::Receipts::new(&shared, sender, channel.clone(), tasks.clone());
         let (name, id) = (&site, &site_id);
         let copies = Arc::new(outbound::import::pull::CopyPulls::new(refs, replan.clone()));
+        let upgrade = Arc::new(Upgrade::new(journal.clone(), store.clone()));
         let pulling = with_clones!(inbound::pull::Site {
             name,
             id,
@@ -179,6 +182,7 @@ impl Replicator {
             grants,
             outages,
             comparer,
+            upgrade,
             copies
         });
         let pulling = Arc::new(pulling);
@@ -277,6 +281,7 @@ impl Replicator {
             links,
             status,
             suspensions,
+            upgrade,
             verifications,
             jobs,
             migrations,
@@ -386,6 +391,7 @@ impl Replicator {
         let reloader =
             operations::reload::Reloader { worker, shared, suspensions, jobs, observations, refill, health, replan };
         stop.run_until_cancelled(reloader.first_suspensions()).await;
+        stop.run_until_cancelled(self.load_upgrade(&planner)).await;
         self.refill.evaluate_start().await;
         while !stop.is_cancelled() {
             let (mut set, is_loading) = {
@@ -395,6 +401,7 @@ impl Replicator {
             let unmet = set.unmet(&self.site);
             // The links keep their resources, and must not keep the much larger saved forms alive.
             let accepted = std::mem::take(&mut set.accepted);
+            let knows_deletes = self.upgrade.lay_over(&mut set);
             self.migrations.lay_over(&mut set);
             self.copies.lay_over(&mut set);
             let has_all_suspensions = self.suspensions.is_complete();
@@ -423,7 +430,7 @@ impl Replicator {
             let apply = async {
                 self.connections.apply(&set, &self.dial).await;
                 self.links.apply(set, &successors, &self.connections).await;
-                self.links.may_start.send_replace(has_all_suspensions);
+                self.links.may_start.send_replace(has_all_suspensions && knows_deletes);
                 documents.keep(&*self.shared.journal, &accepted).await
             };
             let warning = "Cannot save the accepted resources in the journal; will retry.";
@@ -451,6 +458,17 @@ impl Replicator {
         if timeout(CLOSE_TIMEOUT, ended).await.is_err() {
             tracing::warn!("Timed out closing the peer connections or the journal; shutting down anyway.");
         }
+    }
+
+    /// Waits until the journal has said since when the links send permanent deletes. A new answer is saved in the background.
+    async fn load_upgrade(&self, planner: &Worker) {
+        let now = self.shared.clock.now_millis();
+        let warning = "Cannot read the time of the upgrade from the journal; links will start once it is readable.";
+        while planner.try_pass(warning, self.upgrade.load(&self.rules, now)).await.is_none() {
+            tokio::time::sleep(state::handovers::RETRY).await;
+        }
+        let (upgrade, rules, replan) = (self.upgrade.clone(), self.rules.clone(), self.replan.clone());
+        self.tasks.spawn(async move { upgrade.save(rules, now, &replan).await });
     }
 
     /// Name of the Site resource this process serves.

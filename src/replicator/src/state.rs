@@ -12,3 +12,4 @@ pub(crate) mod signals;
 pub mod store_users;
 pub(crate) mod suspensions;
 pub(crate) mod tasks;
+pub(crate) mod upgrade;

@@ -39,26 +39,27 @@ impl ReplicaState {
 }
 
 word_enum! {
-    /// Whether the peer of a rule with a `recoveryWindow` can undo the permanent deletes that it is sent. Every other value
-    /// than Recoverable is a reason why the window sends it none.
+    /// Whether the destination of a link can undo the permanent deletes that it is sent. Every other value than Recoverable
+    /// is a reason why it gets none.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
     pub enum WindowState {
-        Recoverable = "has a recovery window too",
-        ExternalTarget = "is an S3 target, which has no recovery window",
+        Recoverable = "keeps what is permanently deleted",
+        ExternalTarget = "is an Azure or Google target, which cannot hide a deleted version",
         // No supported release is that old. The value stays because the OpenAPI document has it.
         OlderPeer = "runs an earlier release, which cannot say whether it has a recovery window",
-        DeletesNotGranted = "has a recovery window, but its grant refuses permanent deletes",
-        NoWindowAtPeer = "has no recovery window for the bucket, or no grant",
+        DeletesNotGranted = "has a grant that refuses deletes",
+        NoWindowAtPeer = "runs an earlier release, or has not set up its recovery windows",
+        // Every replicated bucket has a window. This value stays for the OpenAPI document too.
         NoWindow = "was not asked, because the bucket has no recovery window at this site",
         #[default]
         #[serde(other)]
-        Unknown = "has not said yet whether it has a recovery window",
+        Unknown = "has not said yet whether it keeps what is permanently deleted",
     }
     /// Describes the peer's state in words.
     pub fn phrase;
 }
 
-/// What the recovery window of a rule means at one peer.
+/// What becomes of the permanent deletes of a rule at one peer.
 #[derive(Clone, Debug, Default, PartialEq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PeerWindow {
@@ -96,7 +97,7 @@ pub struct Consistency {
     /// Whether the peer cannot publish batches, so that each version takes a round trip.
     pub is_serial: bool,
     pub blocker: Option<Blocker>,
-    /// Absent unless the link belongs to a ReplicationRule with a `recoveryWindow`.
+    /// Absent unless the link belongs to a ReplicationRule with a `recoveryWindow`, or its peer declines permanent deletes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<PeerWindow>,
 }

@@ -59,10 +59,19 @@ pub enum Outlook {
     Pending,
     /// The rules do not replicate this kind of delete.
     Withheld,
+    /// The destination of a one-way rule keeps what the lifecycle rules of its source have expired.
+    Archived,
     /// The destination of a one-way rule has objects that its source lacks.
     Extra,
     /// It needs a repair.
     Lasting,
+}
+
+impl Outlook {
+    /// Whether one site serves an object that the other has deleted or expired, and no link will change that.
+    pub fn is_of_delete(self) -> bool {
+        matches!(self, Outlook::Withheld | Outlook::Archived)
+    }
 }
 
 /// The objects of one bucket that differ for one cause.
@@ -162,6 +171,12 @@ impl<'a> Names<'a> {
                 format!("{other} has changes that no rule sends to {site}; to copy its objects, {restore}")
             }
             Cause::ChangedAtDestination => format!("of a change at {site}; {}", resend()),
+            Cause::EarlierPurge => {
+                format!(
+                    "rule {rule} skips the permanent deletes from before it began to send them; {repair} --existing"
+                )
+            }
+            Cause::Archived => format!("{site} keeps what the lifecycle rules of {bucket} at {other} have expired"),
             Cause::WithheldPurge => format!("rule {rule} does not replicate permanent deletes from {other} to {site}"),
             Cause::WithheldMarker => format!("rule {rule} does not replicate delete markers from {other} to {site}"),
             Cause::Expired => format!("the lifecycle rules of {bucket} at {other} do not apply at {site}"),
@@ -176,7 +191,8 @@ impl<'a> Names<'a> {
 fn outlook(mismatch: &Mismatch) -> Outlook {
     match mismatch.cause {
         Cause::Pending | Cause::NotRelayed => Outlook::Pending,
-        Cause::WithheldPurge | Cause::WithheldMarker | Cause::Expired => Outlook::Withheld,
+        Cause::EarlierPurge | Cause::WithheldPurge | Cause::WithheldMarker | Cause::Expired => Outlook::Withheld,
+        Cause::Archived => Outlook::Archived,
         Cause::Lost | Cause::OneWay if mismatch.rule.is_none() => Outlook::Extra,
         Cause::Lost | Cause::OneWay | Cause::Revived | Cause::TooOld | Cause::ChangedAtDestination => Outlook::Lasting,
         Cause::Unexpired | Cause::Cancelled | Cause::Purged => Outlook::Lasting,
@@ -227,6 +243,7 @@ impl Tally {
         for (first, objects) in self.causes.values() {
             let (kind, total) = match (outlook(first), first.side) {
                 (Outlook::Withheld, _) => (DifferenceKind::Withheld, None),
+                (Outlook::Archived, _) => (DifferenceKind::Archived, None),
                 (Outlook::Pending, _) => (DifferenceKind::Pending, Some(&mut link.pending)),
                 _ if matches!(first.cause, Cause::Revived | Cause::Unexpired) => {
                     (DifferenceKind::Mismatched, Some(&mut link.unlike))

@@ -87,8 +87,11 @@ pub struct Allowed {
     pub receives: bool,
     pub settings: bool,
     pub accounts: bool,
-    /// Whether permanent deletes are sent and accepted.
+    /// Whether permanent deletes are sent and accepted even where they cannot be undone, or with a site of release 0.4.0.
     pub version_deletes: bool,
+    /// Whether the site keeps or hides what is permanently deleted in every shared bucket, and so takes such deletes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_deleted: bool,
     /// The days of the recovery window.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery_days: Option<u32>,
@@ -139,12 +142,14 @@ impl MemberReport {
     /// Returns what both sites allow, from this site's point of view.
     pub fn agreed(&self) -> Allowed {
         let (here, there) = (self.here, self.there.unwrap_or_default());
+        let keeps_deleted = here.keeps_deleted && there.keeps_deleted;
         Allowed {
             sends: here.sends && there.receives,
             receives: here.receives && there.sends,
             settings: here.settings && there.settings,
             accounts: here.accounts && there.accounts,
-            version_deletes: here.version_deletes && there.version_deletes,
+            version_deletes: keeps_deleted || here.version_deletes && there.version_deletes,
+            keeps_deleted,
             recovery_days: here.recovery_days.min(there.recovery_days),
             classes: here.classes && there.classes,
             is_external: here.is_external || there.is_external,
@@ -226,15 +231,10 @@ impl MemberReport {
 
     /// Says what to do if this site has a recovery window, and a two-way peer does not follow its permanent deletes.
     pub fn missing_window(&self) -> Option<String> {
-        let (agreed, days, peer) = (self.agreed(), self.here.recovery_days?, &self.peer);
-        (agreed.sends && agreed.receives && !agreed.version_deletes).then(|| {
-            if agreed.is_external {
-                return format!("{peer} sends no permanent deletes; add --version-deletes to its `replicate --all`");
-            }
-            format!(
-                "{peer} has no recovery window, so it still serves what is permanently deleted here; upgrade it if it is \
-                 older, and run at {peer}: isthmus replicate --all --recovery-window {days}d"
-            )
+        let (agreed, peer) = (self.agreed(), &self.peer);
+        let loses_deletes = agreed.sends && agreed.receives && !agreed.version_deletes;
+        (self.here.recovery_days.is_some() && loses_deletes).then(|| {
+            format!("{peer} or a store runs an earlier release, so permanent deletes stay at one site; upgrade it")
         })
     }
 }

@@ -28,8 +28,8 @@ pub struct LinkVerify {
     /// `missing_there` those that only this site has.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_import: bool,
-    /// One of `running`, `equal`, `repaired`, `behind` (every difference is still being replicated), `withheld` (objects
-    /// differ only because some deletes are not replicated), `different` and `unknown`.
+    /// One of `running`, `equal`, `repaired`, `behind` (every difference is still being replicated), `archived` (the
+    /// destination has every object, and also some that have expired at its source), `different` and `unknown`.
     pub verdict: String,
     /// Versions of this site that were compared.
     pub versions: u64,
@@ -81,8 +81,8 @@ word_enum! {
         Repaired = "repaired",
         /// Every difference is still being replicated.
         Behind = "behind",
-        /// Clients read different objects, but only because some deletes are not replicated.
-        Withheld = "withheld",
+        /// The destination of a one-way rule has every object of its source, and also some that have expired there.
+        Archived = "archived",
         Different = "different",
         /// An error prevented a verdict.
         Unknown = "unknown",
@@ -92,6 +92,10 @@ word_enum! {
 impl Outcome {
     /// Parses a verdict. A word from a later version becomes [`Outcome::Unknown`].
     pub fn of(word: &str) -> Outcome {
+        // Release 0.4.0 had this verdict for the objects that differ because of deletes.
+        if word == DifferenceKind::Withheld.word() {
+            return Outcome::Different;
+        }
         Outcome::parse(word).unwrap_or(Outcome::Unknown)
     }
 }
@@ -103,7 +107,9 @@ word_enum! {
         Mismatched = "unlike",
         MissingHere = "missing_here",
         Pending = "pending",
+        /// One site serves an object that the other has deleted or expired, and no link will change that.
         Withheld = "withheld",
+        Archived = "archived",
         /// The peer cannot compare its current objects. The sample has no key.
         Unchecked = "unchecked",
     }
@@ -112,7 +118,7 @@ word_enum! {
 /// One of the remaining differences.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Sample {
-    /// One of `missing_there`, `unlike` (mismatched), `missing_here`, `pending`, `withheld` and `unchecked`.
+    /// One of `missing_there`, `unlike` (mismatched), `missing_here`, `pending`, `withheld`, `archived` and `unchecked`.
     pub kind: String,
     pub key: String,
     pub version_id: String,
@@ -142,11 +148,13 @@ impl LinkVerify {
     /// Sets the verdict from the counts; with an `error` it is `unknown`.
     pub fn conclude(&mut self, error: Option<String>) {
         self.error = error;
+        let has = |kind| self.sample_reasons(kind).next().is_some();
         let verdict = match (&self.error, self.differences(), self.pending, self.repaired) {
             (Some(_), ..) => Outcome::Unknown,
             (None, 1.., ..) => Outcome::Different,
+            _ if has(DifferenceKind::Withheld) => Outcome::Different,
             (None, 0, 1.., _) => Outcome::Behind,
-            _ if self.sample_reasons(DifferenceKind::Withheld).next().is_some() => Outcome::Withheld,
+            _ if has(DifferenceKind::Archived) => Outcome::Archived,
             (None, 0, 0, 1..) => Outcome::Repaired,
             (None, 0, 0, 0) => Outcome::Equal,
         };

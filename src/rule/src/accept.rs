@@ -167,6 +167,7 @@ pub(super) fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rul
     let spec = &rule.spec;
     let r = &spec.replicate;
     let rpo = spec.recovery_point_objective.as_ref();
+    let (commit_order, is_per_key) = chosen_order(spec);
     Ok(Rule {
         uid: rule.metadata.uid.clone().unwrap_or_default(),
         name: rule.metadata.name.clone().unwrap_or_default(),
@@ -191,7 +192,9 @@ pub(super) fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rul
         forward_all: spec.forward == Forward::All,
         read_from_peers: is_on(&spec.read_from_peers),
         is_bulk: spec.transfer_class == TransferClass::Bulk,
-        commit_order: spec.ordering == Ordering::CommitOrder,
+        commit_order,
+        is_per_key,
+        deletes_since: 0,
         brake_release: u64::try_from(spec.brake_release).unwrap_or(0),
         bandwidth: parse_rate("spec.bandwidthLimit", &spec.bandwidth_limit)?,
         rpo_millis: rpo.map(|rpo| parse_millis("spec.recoveryPointObjective", rpo)).transpose()?,
@@ -200,10 +203,20 @@ pub(super) fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rul
         suspend: spec.suspend,
         kms_key: spec.kms_key.clone(),
         recovery_window: spec.recovery_window.clone(),
-        order_with_window: spec.order_with_window,
         awaits_default_forward: false,
         generation,
     })
+}
+
+/// Returns whether a rule asks for commit order, and whether it gives it up. `ordering: None` does neither, because the CRD
+/// of release 0.4.0 filled it in.
+fn chosen_order(spec: &ReplicationRuleSpec) -> (bool, bool) {
+    let orders_with_window = spec.order_with_window == Some(true) && spec.recovery_window.is_some();
+    match spec.ordering {
+        Ordering::CommitOrder => (true, false),
+        Ordering::PerKey => (false, true),
+        Ordering::None => (orders_with_window && spec.source.is_none(), spec.order_with_window == Some(false)),
+    }
 }
 
 fn synchronous(spec: &super::resource::replication_rule::Synchronous) -> Result<super::Synchronous, UnusableField> {
@@ -218,12 +231,12 @@ fn synchronous(spec: &super::resource::replication_rule::Synchronous) -> Result<
 fn destinations(spec: &ReplicationRuleSpec) -> Result<Vec<Destination>, UnusableField> {
     if let Some(source) = &spec.source {
         let bucket = source.bucket.clone().unwrap_or_else(|| spec.bucket.clone());
-        return Ok(vec![Destination { peer: source.peer.clone(), bucket, bandwidth: None, suspend: false }]);
+        return Ok(vec![Destination::new(&source.peer, &bucket)]);
     }
     let one = |d: &super::resource::replication_rule::Destination| {
         let bucket = d.bucket.clone().unwrap_or_else(|| spec.bucket.clone());
         let bandwidth = parse_rate("spec.destinations", &d.bandwidth_limit)?;
-        Ok(Destination { peer: d.peer.clone(), bucket, bandwidth, suspend: d.suspend })
+        Ok(Destination { bandwidth, suspend: d.suspend, ..Destination::new(&d.peer, &bucket) })
     };
     spec.destinations.iter().map(one).collect()
 }

@@ -42,9 +42,10 @@ pub enum Refusal {
         "the inbound entry for bucket {bucket} does not allow deletes; set deletes: Enabled in it at the receiving site"
     )]
     Deletes { bucket: String },
-    /// The Peer's `inbound` entry for the bucket does not allow permanent deletes.
+    /// The Peer's `inbound` entry for the bucket does not allow deletes, or this site could not undo a permanent one.
     #[error(
-        "the inbound entry for bucket {bucket} does not allow versionDeletes (permanent deletes); enable it at the receiver"
+        "bucket {bucket} takes no permanent deletes; at the receiving site, its inbound entry needs deletes: Enabled, and the \
+         store must be upgraded"
     )]
     VersionDeletes { bucket: String },
     /// The Peer's `inbound` entry for the bucket does not allow changes to the bucket configuration.
@@ -149,6 +150,13 @@ pub fn returning(peer: &PeerDoc, own_site: &str) -> PeerDoc {
         grant.origins = vec![own_site.into()];
     }
     peer
+}
+
+/// Lets `peer` delete permanently wherever it may delete at all. Call it only for a bucket in which this site can undo that.
+pub fn accept_undoable_deletes(peer: &mut PeerDoc) {
+    for grant in &mut peer.inbound {
+        grant.version_deletes |= grant.deletes;
+    }
 }
 
 /// Checks that `peer` may set a bucket configuration that was written at the site `origin`. `travels` says whether this kind

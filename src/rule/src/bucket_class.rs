@@ -96,12 +96,10 @@ impl Class {
     pub fn gaps(&self) -> Vec<String> {
         let spec = &self.spec;
         let is_unlimited = self.namespace_bytes.is_none() || self.buckets_max.is_none();
-        let keeps_deleted = !self.peers.is_empty() && spec.recovery_window.is_none();
         // No namespace has a dot in its name.
         let shares_names = !spec.bucket_name_prefix.contains("{namespace}.");
         let all = [
             (is_unlimited, "a team can fill the drives: set quota.perNamespace and quota.buckets"),
-            (keeps_deleted, "deleted versions can fill the peers: set recoveryWindow"),
             (!spec.strict, "a SiteReplication can copy the buckets, and retained ones stay public: set strict to true"),
             (shares_names, "teams can take the same names: set bucketNamePrefix to \"{namespace}.\" in new classes"),
         ];

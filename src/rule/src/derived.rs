@@ -29,10 +29,12 @@ pub struct Derivation {
     pub granted: BTreeSet<String>,
 }
 
-/// Where a member accepts permanent deletes, and whether it accepts batches.
+/// What a member has said about permanent deletes and batches.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Acceptance {
-    /// Whether the member accepts permanent deletes in all buckets of its SiteReplication.
+    /// Whether the member keeps what is deleted in every shared bucket. Release 0.4.0 never says so.
+    pub keeps_deleted: bool,
+    /// Whether the member accepts any permanent delete in all buckets of its SiteReplication.
     pub is_general: bool,
     pub windows: Windows,
     pub publishes: bool,
@@ -40,8 +42,7 @@ pub struct Acceptance {
 
 /// Adds a rule and a grant for each bucket that the Site named `site` shares with `member`, unless they are written.
 ///
-/// A recovery window sends permanent deletes and batches, unless the member is known not to accept them. No link sends before
-/// that is known, and the assumption spares the links a comparison after every restart.
+/// The rules have only what the resources choose. `link_terms.rs` adds the defaults.
 pub fn add(
     set: &mut Resources,
     site: &str,
@@ -59,12 +60,16 @@ pub fn add(
         } else if let Some(rule) = member.rule(bucket, binding.class.as_deref()) {
             let mut rule = Rule { uid: uid(&rule.uid, binding), active_active: binding.receives, ..rule };
             let class = binding.class.as_deref();
-            let is_accepted = there.is_none_or(|it| {
+
+            // A member of release 0.4.0 goes on getting the permanent deletes that an explicit window has sent it.
+            let is_accepted = there.is_some_and(|it| {
                 it.is_general && member.buckets.contains(bucket) || it.windows.recovery_days(bucket, class).is_some()
             });
             rule.replicate.version_deletes |=
                 rule.replicate.delete_markers && member.recovers(bucket, class) && is_accepted;
-            rule.commit_order = member.orders(bucket, class, there.is_none_or(|it| it.publishes));
+
+            let chosen = member.chosen_order(bucket, class);
+            (rule.commit_order, rule.is_per_key) = (chosen == Some(true), chosen == Some(false));
             set.rules.insert(rule.name.clone(), rule);
         }
     }

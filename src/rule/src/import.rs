@@ -19,7 +19,7 @@ pub enum Direction {
 impl Rule {
     /// Creates the rule that keeps `bucket` equal to the bucket of the same name at `peer`.
     pub fn mirror(uid: String, name: String, site: &str, bucket: &str, peer: &str) -> Rule {
-        let source = Destination { peer: peer.into(), bucket: bucket.into(), bandwidth: None, suspend: false };
+        let source = Destination::new(peer, bucket);
         Rule {
             uid,
             name,
@@ -42,6 +42,8 @@ impl Rule {
             read_from_peers: false,
             is_bulk: false,
             commit_order: false,
+            is_per_key: false,
+            deletes_since: 0,
             brake_release: 0,
             bandwidth: None,
             rpo_millis: None,
@@ -49,7 +51,6 @@ impl Rule {
             synchronous: None,
             kms_key: None,
             recovery_window: None,
-            order_with_window: None,
             awaits_default_forward: false,
             suspend: false,
             generation: 1,

@@ -24,6 +24,7 @@ mod import;
 pub mod index;
 pub mod judge;
 pub mod kinds;
+pub mod link_terms;
 pub mod migration;
 pub mod paths;
 mod pattern;
@@ -34,7 +35,6 @@ pub mod request;
 pub mod requested;
 pub mod resource;
 mod resources;
-pub mod rule_window;
 pub mod site_replication;
 mod uid;
 pub mod validate;
@@ -51,6 +51,7 @@ pub use storage_core::feed::delivery::Synchronous;
 use cause::ProblemCause;
 use isthmus_link as link;
 use isthmus_report::ProblemReport;
+use link_terms::Terms;
 use storage_model::version::Origin;
 
 /// The maximum number of versions in flight on one link. At a 200 ms round trip this allows about 20,000 versions per second,
@@ -255,7 +256,9 @@ pub struct Grant {
     pub prefix: String,
     /// The sites whose versions the peer may send. Empty allows only its own, and `*` allows all.
     pub origins: Vec<String>,
+    /// Whether the peer may send delete markers, and the permanent deletes that this site can undo.
     pub deletes: bool,
+    /// Whether the peer may send any permanent delete. A peer of release 0.4.0 sends none without this.
     pub version_deletes: bool,
     pub documents: bool,
 }
@@ -285,8 +288,12 @@ pub struct Rule {
     pub read_from_peers: bool,
     /// Whether the rule has bulk priority and yields bandwidth to interactive rules.
     pub is_bulk: bool,
-    /// Whether versions are applied at the peer in commit order.
+    /// Whether the rule asks for commit order even where a link would not have it by default. See [`Rule::orders`].
     pub commit_order: bool,
+    /// Whether the rule gives up commit order on purpose.
+    pub is_per_key: bool,
+    /// The links send no permanent deletes from before this time, in Unix milliseconds. `replicator/state/upgrade.rs` sets it.
+    pub deletes_since: u64,
     /// The rule's `brakeRelease`. It only tells whether a brake that an earlier release left engaged had been released.
     pub brake_release: u64,
     /// The bandwidth limit for all of the rule's destinations, in bytes per second.
@@ -299,10 +306,8 @@ pub struct Rule {
     pub synchronous: Option<Synchronous>,
     /// The SSE-KMS key that encrypts new replicas.
     pub kms_key: Option<String>,
-    /// The recovery window that the rule follows: a number of days such as `30d`, or `inherit`.
+    /// The recovery window that the rule gives its bucket, such as `30d`. `inherit` gives it none.
     pub recovery_window: Option<String>,
-    /// Whether the recovery window selects commit order, or `None` for the default.
-    pub order_with_window: Option<bool>,
     pub suspend: bool,
     /// The rule's generation, which increases with each change of the spec. For a rules directory, counting starts when the
     /// journal is created.
@@ -319,12 +324,28 @@ pub struct Destination {
     /// The bandwidth limit for this rule and peer, in bytes per second.
     pub bandwidth: Option<u64>,
     pub suspend: bool,
+    /// What the link gets by default. It is empty until [`link_terms::apply`] has decided.
+    pub terms: Terms,
+}
+
+impl Destination {
+    /// Returns a destination without options.
+    pub fn new(peer: &str, bucket: &str) -> Destination {
+        Destination {
+            peer: peer.into(),
+            bucket: bucket.into(),
+            bandwidth: None,
+            suspend: false,
+            terms: Terms::default(),
+        }
+    }
 }
 
 /// Which parts of an object are replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replicate {
     pub delete_markers: bool,
+    /// Whether permanent deletes go even to a destination that cannot undo them. See [`Rule::sends_deletes`].
     pub version_deletes: bool,
     pub tags: bool,
     pub object_lock: bool,
@@ -379,6 +400,7 @@ pub fn link_settings(rule: &Rule, destination: &Destination, site: &SiteDoc, far
     let share = if rule.is_bulk { 4 } else { 1 };
     let (versions_max, window_bytes) = if rule.is_import() { import::WINDOW } else { (WINDOW_VERSIONS, WINDOW_BYTES) };
     let window_versions = site.transfers_max.map_or(versions_max, |max| max.clamp(1, versions_max));
+    let deletes_since = rule.sends_deletes(destination).then_some(rule.deletes_since);
     link::Settings {
         prefix: rule.filter.prefix.clone(),
         tags: rule.filter.tags.clone(),
@@ -386,12 +408,13 @@ pub fn link_settings(rule: &Rule, destination: &Destination, site: &SiteDoc, far
         forward_all: rule.forward_all,
         peer_origin: Origin::new(&far.site_id()),
         delete_markers: rule.replicate.delete_markers,
-        version_deletes: rule.replicate.version_deletes,
+        version_deletes: deletes_since == Some(0),
+        deletes_since: deletes_since.filter(|since| *since > 0),
         object_tags: rule.replicate.tags,
         object_lock: rule.replicate.object_lock,
         yields_to: Vec::new(),
         existing_objects: rule.replicate.existing_objects,
-        commit_order: rule.commit_order,
+        commit_order: rule.orders(destination),
         by_arrival: matches!(far, FarDoc::S3(_)) && !rule.is_import(),
         bandwidth: destination.bandwidth,
         window_versions: (window_versions / share).max(1),

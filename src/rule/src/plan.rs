@@ -46,6 +46,10 @@ impl LinkView {
         let yields_to = self.yields_to.clone();
         link::Settings { yields_to, ..link_settings(&self.rule, &self.destination, &self.site, &self.peer) }
     }
+    /// Whether the link keeps commit order.
+    pub fn is_ordered(&self) -> bool {
+        self.rule.orders(&self.destination)
+    }
     /// The destination's name in the journal. If the Peer's site or the destination bucket changes, the name changes
     /// and the link starts from scratch.
     pub fn far_end(&self) -> String {

@@ -17,12 +17,7 @@ pub fn copies<'a>(set: &'a Resources, site: &'a str) -> impl Iterator<Item = (&'
 pub fn rule(sender: &Rule, copy: &Destination) -> Rule {
     let uid = derive_uid(&sender.site, "Restore", &sender.uid, &copy.peer);
     let name = format!("{PREFIX}{}:{}", sender.name, copy.peer);
-    let source = Destination {
-        peer: format!("{PREFIX}{}", copy.peer),
-        bucket: copy.bucket.clone(),
-        bandwidth: None,
-        suspend: false,
-    };
+    let source = Destination::new(&format!("{PREFIX}{}", copy.peer), &copy.bucket);
     let mirror = Rule::mirror(uid, name, &sender.site, &sender.bucket, &source.peer);
     Rule {
         direction: Direction::Import,

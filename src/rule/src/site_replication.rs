@@ -90,6 +90,8 @@ impl SiteGroup {
             read_from_peers: is_on(&template.read_from_peers),
             is_bulk: template.transfer_class == TransferClass::Bulk,
             commit_order: false,
+            is_per_key: false,
+            deletes_since: 0,
             brake_release: 0,
             bandwidth: parse_rate("spec.template.bandwidthLimit", &template.bandwidth_limit)?,
             rpo_millis: template.recovery_point_objective.as_ref().and_then(parse_duration),
@@ -97,7 +99,6 @@ impl SiteGroup {
             synchronous: None,
             kms_key: None,
             recovery_window: None,
-            order_with_window: None,
             awaits_default_forward: false,
             suspend: spec.suspend,
             generation,
@@ -373,16 +374,16 @@ impl Member {
         self.peer != other.peer && is_related && self.shares_removals() && other.shares_removals()
     }
 
-    /// Whether a bucket has a recovery window at this site.
+    /// Whether a bucket has an explicit recovery window at this site.
     pub fn recovers(&self, bucket: &str, class: Option<&str>) -> bool {
         self.windows.recovery_days(bucket, class).is_some()
     }
 
-    /// Whether a bucket is sent in commit order. A recovery window selects that only if the peer publishes batches.
-    pub fn orders(&self, bucket: &str, class: Option<&str>, publishes: bool) -> bool {
+    /// Whether commit order was chosen for a bucket or given up, or `None` if no resource says.
+    pub fn chosen_order(&self, bucket: &str, class: Option<&str>) -> Option<bool> {
         let of_group = self.group.spec.template.ordering.as_ref().filter(|_| self.buckets.contains(bucket));
         let own = self.class(class).and_then(|class| class.spec.ordering.as_ref()).or(of_group);
-        self.orderings.orders(bucket, own).unwrap_or_else(|| publishes && self.recovers(bucket, class))
+        self.orderings.orders(bucket, own)
     }
 
     /// Returns the days of the recovery window that the buckets of the SiteReplication have, unless they have their own setting.
@@ -456,7 +457,7 @@ impl Member {
         let class = self.class(class);
         let is_selected = self.sends && self.buckets.contains(bucket);
         let template = if is_selected { &self.group.rule } else { &class.and(self.defaults.as_ref())?.rule };
-        let to = Destination { peer: self.peer.clone(), bucket: bucket.into(), bandwidth: None, suspend: false };
+        let to = Destination::new(&self.peer, bucket);
         Some(Rule {
             // The link keeps its position when the peer moves to another resource.
             uid: derive_uid(&self.own_site_id, Kind::SiteReplication.word(), &self.site_id, bucket),

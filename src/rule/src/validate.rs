@@ -139,7 +139,7 @@ impl Rule {
     /// Returns the option that would have no effect at the rule's site, or at one of its destinations.
     pub(super) fn ineffective_option(&self, set: &Resources) -> Option<Objection> {
         let is_external = set.sites.get(&self.site).is_some_and(|site| site.external.is_some());
-        if is_external && self.recovery_window.is_some() {
+        if is_external && crate::days::window_days(&self.recovery_window).is_some() {
             let message = "recoveryWindow needs the bundled store; set it at a peer, and remove the field here";
             return Some(objection("spec.recoveryWindow", ProblemCause::InvalidSpec, message.into()));
         }

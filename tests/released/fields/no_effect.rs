@@ -72,6 +72,27 @@ const CASES: &[(&str, &str, &str, &str)] = &[
         "brake: {percent: 5}",
         "brake: {percent: 50, window: 10m, minVersions: 10000}",
     ),
+    (
+        "spec.replicate.versionDeletes",
+        "ReplicationRule/orders",
+        "{replicate: {versionDeletes: Enabled}, destinations: [{peer: ams}]}",
+        "destinations: [{peer: cold}]",
+    ),
+    ("spec.ordering", "ReplicationRule/orders", "ordering: None", "transferClass: Interactive"),
+    ("spec.orderWithWindow", "ReplicationRule/orders", "orderWithWindow: true", "orderWithWindow: false"),
+    ("spec.recoveryWindow", "ReplicationRule/orders", "recoveryWindow: inherit", "recoveryWindow: 7d"),
+    (
+        "spec.template.replicate.versionDeletes",
+        "SiteReplication/media",
+        "template: {replicate: {versionDeletes: Disabled}}",
+        "template: {transferClass: Interactive}",
+    ),
+    (
+        "spec.replicator.inbound",
+        "Peer/ams",
+        "replicator: {inbound: [{bucket: orders, versionDeletes: Enabled}]}",
+        "replicator: {inbound: [{bucket: orders, versionDeletes: Disabled, documents: Disabled}]}",
+    ),
     ("spec.brakeRelease", "ReplicationRule/orders", "brakeRelease: 1", "brakeRelease: 0"),
     (
         "spec.holdRecoverableDeletes",
@@ -156,7 +177,7 @@ const CASES: &[(&str, &str, &str, &str)] = &[
 pub fn is_warned_of(listed: &str) -> bool {
     CASES.iter().any(|(field, object, ..)| {
         let warned = format!("{} {field}", object.split_once('/').map_or("config", |(kind, _)| kind));
-        listed == warned || listed.starts_with(&format!("{warned}."))
+        listed == warned || listed.starts_with(&format!("{warned}.")) || listed == format!("{warned}[].versionDeletes")
     })
 }
 

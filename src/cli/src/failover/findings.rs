@@ -46,19 +46,15 @@ impl Findings {
         Findings { readiness, protection, contents: view.contents, peer_site, reverse, one_way_buckets }
     }
 
-    /// Describes the objects that the peer should serve as this site does, but does not.
+    /// Describes the objects that clients would find changed at the peer.
     pub fn wrong_at_peer(&self) -> Option<String> {
         let contents = self.contents.as_ref()?;
         let is_overdue = |at| !contents.is_earlier && at < contents.began_at;
         contents.describe(|it| {
-            it.is_at_peer
-                && (it.outlook == Outlook::Lasting || it.outlook == Outlook::Pending && is_overdue(it.oldest_at))
+            let is_missing =
+                it.outlook == Outlook::Lasting || it.outlook == Outlook::Pending && is_overdue(it.oldest_at);
+            it.is_at_peer && is_missing || it.outlook.is_of_delete()
         })
-    }
-
-    /// Describes the objects that differ because deletes are not replicated.
-    pub fn withheld(&self) -> Option<String> {
-        self.contents.as_ref()?.describe(|it| it.outlook == Outlook::Withheld)
     }
 
     /// Returns a line that dates the comparison of the objects, if it is not that of this command.

@@ -164,15 +164,14 @@ impl RoleCommand {
             }
             Self::Switch { peer, timeout, maintenance, without, skip, strict, group: GroupName { group } } => {
                 consent(&peer.request, &group).await?;
-                if strict || !peer.request.output.is_data() {
-                    surprises::check(&peer.request, &group, &peer.name, strict).await?;
-                }
+                let objects_differ = surprises::check(&peer.request, &group, &peer.name, strict).await?;
                 surprises::warn_of_options(&skip, maintenance);
                 let [without, skip] = [without, skip].map(|list| list.join(","));
                 let mut query =
                     vec![("to", &*peer.name), ("without", &*without), ("maintenance", bool_parameter(maintenance))];
                 query.extend(skipped_buckets_parameter(&skip));
-                switch(&peer.request, &group, query, timeout).await
+                let code = switch(&peer.request, &group, query, timeout).await?;
+                Ok(if objects_differ { code.max(exit::DEGRADED) } else { code })
             }
             Self::ActiveActive { skip, lost, at: GroupAtSite { group, request } } if lost.is_empty() => {
                 consent(&request, &group.group).await?;

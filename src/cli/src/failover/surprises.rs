@@ -3,7 +3,6 @@ use crate::shared::client::{api, call};
 use crate::shared::gaps;
 use crate::shared::socket::Error;
 use crate::{RequestArgs, status};
-use isthmus_report::contents::Outlook;
 use isthmus_support::words::{printable, some_of};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -11,13 +10,14 @@ use tokio::time::timeout;
 /// How long a switch waits for a comparison that can only lead to a warning.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Compares this site with the other end of a switch to `to`, and warns of the differences.
+/// Compares this site with the other end of a switch to `to`, and warns of the differences. Returns whether clients will
+/// read other objects.
 ///
 /// # Errors
 /// With `is_strict`, there is a difference, or the comparison is incomplete.
-pub(super) async fn check(request: &RequestArgs, group: &str, to: &str, is_strict: bool) -> Result<(), Error> {
+pub(super) async fn check(request: &RequestArgs, group: &str, to: &str, is_strict: bool) -> Result<bool, Error> {
     let reports = call(&request.socket, api::LIST_FAILOVER_GROUPS).send().await?;
-    let Some(report) = reports.iter().find(|report| report.group == group) else { return Ok(()) };
+    let Some(report) = reports.iter().find(|report| report.group == group) else { return Ok(false) };
     let peers = match &report.active_site {
         Some(active) if active == to => Vec::new(),
         // Only the old site can tell which of its settings the new one lacks.
@@ -29,6 +29,7 @@ pub(super) async fn check(request: &RequestArgs, group: &str, to: &str, is_stric
         None => report.peers.clone(),
     };
     let selects = |bucket: &str| storage_core::bucket_pattern::selects(&report.include, &report.exclude, bucket);
+    let mut objects_differ = false;
     for peer in &peers {
         let query = [("peer", peer.as_str())];
         let comparing =
@@ -40,8 +41,9 @@ pub(super) async fn check(request: &RequestArgs, group: &str, to: &str, is_stric
         let lacking = readiness.gaps.iter().filter(|gap| gap.bucket.as_deref().is_none_or(selects));
         let mut found = Vec::from_iter(lacking.map(|gap| gaps::describe(gap, peer)));
         let contents = view.contents.as_ref();
-        found
-            .extend(contents.and_then(|all| all.describe(|it| it.outlook == Outlook::Withheld && selects(&it.bucket))));
+        let deleted = contents.and_then(|all| all.describe(|it| it.outlook.is_of_delete() && selects(&it.bucket)));
+        objects_differ |= deleted.is_some();
+        found.extend(deleted);
         if !readiness.unknown.is_empty() || contents.is_none_or(|it| it.unchecked().is_some()) {
             found.push(format!("not everything was compared with {peer}; see `isthmus failover plan {peer}`"));
         }
@@ -53,7 +55,7 @@ pub(super) async fn check(request: &RequestArgs, group: &str, to: &str, is_stric
             eprintln!("WARNING  {}", printable(&crate::shared::target::hinted(&text)));
         }
     }
-    Ok(())
+    Ok(objects_differ)
 }
 
 /// Says what a switch means for the group's buckets that site replication leaves out.

@@ -48,7 +48,7 @@ pub(crate) async fn run(args: &Args) -> Result<u8, Error> {
         .then(|| format!("not created: {}", some_of(&report.missing_buckets, ", ")));
     let is_new = |outlook, at| outlook == Outlook::Pending && at >= report.began_at;
     let lacking =
-        report.describe(|it| !it.is_at_peer && it.outlook != Outlook::Withheld && !is_new(it.outlook, it.oldest_at));
+        report.describe(|it| !it.is_at_peer && !it.outlook.is_of_delete() && !is_new(it.outlook, it.oldest_at));
     let problem = report.unchecked().or(missing).or(lacking);
     let verdict = if problem.is_some() { "PARTIAL" } else { "RESTORED" };
     if request.output.is_data() {
@@ -58,7 +58,7 @@ pub(crate) async fn run(args: &Args) -> Result<u8, Error> {
         print_details(&report);
     } else {
         say!("{verdict}  {} from {peer}: {}", count(report.buckets, "bucket"), totals(&report));
-        if let Some(withheld) = report.describe(|it| it.outlook == Outlook::Withheld) {
+        if let Some(withheld) = report.describe(|it| it.outlook.is_of_delete()) {
             say!("What was permanently deleted or has expired stays so: {withheld}");
         }
         print_details(&report);

@@ -42,8 +42,11 @@ fn judge(report: &ContentsReport, peer: &str, waited: Duration) -> Option<(State
     let verdicts = [
         report.unchecked().map(|why| (State::Unknown, format!("cannot confirm the result: {why}"))),
         lasting.map(|why| (State::Partial, why)),
-        missing.or(surplus).or(report.describe(|it| it.outlook == Outlook::Extra)).map(sent),
-        report.describe(|it| it.outlook == Outlook::Withheld).map(|why| (State::Withheld, why)),
+        report.describe(|it| it.outlook == Outlook::Withheld).map(|why| (State::Partial, why)),
+        missing
+            .or(surplus)
+            .or(report.describe(|it| matches!(it.outlook, Outlook::Extra | Outlook::Archived)))
+            .map(sent),
     ];
     verdicts.into_iter().flatten().next()
 }

@@ -17,7 +17,7 @@ const POLL: Duration = Duration::from_millis(500);
 pub struct Args {
     #[command(flatten)]
     comparison: Comparison,
-    /// Also fail if objects differ only because deletes are not replicated, or if that could not be checked.
+    /// Also fail if an archive keeps objects that have expired here, or if the objects could not be compared.
     #[arg(long)]
     strict: bool,
     #[command(flatten)]
@@ -30,7 +30,8 @@ struct Comparison {
     /// Resend the versions that are missing or different at a peer, and fetch those that this site has lost.
     #[arg(long)]
     repair: bool,
-    /// Also compare and send objects the rule skips: those older than the rule, and those found in a recreated bucket.
+    /// Also compare and send objects the rule skips: those older than the rule, and those found in a recreated bucket. This
+    /// includes the permanent deletes from before an upgrade.
     #[arg(long, requires = "repair")]
     existing: bool,
     /// Also read every object at both ends, and compare its data.
@@ -38,7 +39,7 @@ struct Comparison {
     content: bool,
 }
 
-/// Runs the comparison and prints the result. Exit code: 0 if equal or repaired, 1 if different or behind, 2 if
+/// Runs the comparison and prints the result. Exit code: 0 if equal, repaired or archived, 1 if different or behind, 2 if
 /// unknown.
 pub async fn run(args: &Args) -> u8 {
     let site = &args.rule.request.socket;
@@ -53,7 +54,7 @@ pub async fn run(args: &Args) -> u8 {
 /// Returns the exit code for the results that only `--strict` treats as failures.
 fn strict_code(report: &VerifyReport) -> u8 {
     let of_link = |link: &LinkVerify| match link.outcome() {
-        Outcome::Withheld => exit::DEGRADED,
+        Outcome::Archived => exit::DEGRADED,
         Outcome::Equal | Outcome::Repaired if link.sample_reasons(DifferenceKind::Unchecked).next().is_some() => {
             exit::UNKNOWN
         }
@@ -138,7 +139,11 @@ fn format_link(report: &VerifyReport, link: &LinkVerify) -> String {
     let mut out = match (&link.error, link.outcome()) {
         (Some(error), _) => format!("{verdict}  {place}: {error}\n{cost}\n"),
         (None, Outcome::Equal) => format!("{verdict}  {place}: {equal}\n{cost}\n"),
-        (None, Outcome::Withheld) => {
+        (None, Outcome::Archived) => {
+            let reasons = Vec::from_iter(link.sample_reasons(DifferenceKind::Archived)).join("; ");
+            format!("{verdict}  {place}: the destination has every object of this site; {reasons}\n{cost}\n")
+        }
+        (None, Outcome::Different) if link.differences() == 0 && !link.samples.is_empty() => {
             let reasons = Vec::from_iter(link.sample_reasons(DifferenceKind::Withheld)).join("; ");
             format!("{verdict}  {place}: {reasons}\n{cost}\n")
         }
@@ -161,7 +166,7 @@ fn format_link(report: &VerifyReport, link: &LinkVerify) -> String {
         Some(count) => {
             let (versions, them) = if count == 1 { ("version differs", "it") } else { ("versions differ", "them") };
             out += &format!(
-                "{count} {versions} because the rule excludes {them}: see filter and replicate in rule {}. Permanent deletes are excluded unless versionDeletes is Enabled.\n",
+                "{count} {versions} because the rule excludes {them}: see filter and replicate in rule {}.\n",
                 report.rule
             );
         }
@@ -191,7 +196,7 @@ fn format_link(report: &VerifyReport, link: &LinkVerify) -> String {
                 out += &format!("UNCHECKED{reason}\n");
                 continue;
             }
-            Some(DifferenceKind::Pending | DifferenceKind::Withheld) | None => &sample.kind,
+            Some(DifferenceKind::Pending | DifferenceKind::Withheld | DifferenceKind::Archived) | None => &sample.kind,
         };
         out += &format!("{kind}  {}  {}{reason}\n", sample.key, sample.version_id);
     }

@@ -100,7 +100,8 @@ fn counts(stage: &Stage, old: ReplicationJobStatus) -> ReplicationJobStatus {
         format!("{} {} {}/{}?versionId={}{why}", link.peer, s.kind, link.bucket, s.key, s.version_id)
     };
     let notes =
-        [DifferenceKind::Pending, DifferenceKind::Withheld, DifferenceKind::Unchecked].map(DifferenceKind::word);
+        [DifferenceKind::Pending, DifferenceKind::Withheld, DifferenceKind::Archived, DifferenceKind::Unchecked]
+            .map(DifferenceKind::word);
     let is_unsent = |s: &&Sample| report.repair && s.reason.is_some() && !notes.contains(&s.kind.as_str());
     let unsent = report.links.iter().flat_map(|l| &l.samples).filter(is_unsent).count();
     ReplicationJobStatus {
@@ -116,11 +117,11 @@ fn counts(stage: &Stage, old: ReplicationJobStatus) -> ReplicationJobStatus {
 }
 
 fn result(spec: &ReplicationJobSpec, report: &VerifyReport) -> &'static str {
-    let differs = report.links.iter().any(|l| l.differences() > 0);
+    let differs = report.links.iter().any(|l| l.differences() > 0 || l.outcome() == Outcome::Different);
     match (&spec.type_, differs) {
         (_, true) => "Divergent",
         (JobType::Backfill, false) => "Backfilled",
-        (_, false) if report.links.iter().any(|l| l.outcome() == Outcome::Withheld) => "Withheld",
+        (_, false) if report.links.iter().any(|l| l.outcome() == Outcome::Archived) => "Archived",
         (_, false) if report.links.iter().any(|l| l.repaired > 0) => "Repaired",
         (_, false) => "Consistent",
     }

@@ -85,6 +85,19 @@ fn a_permanent_delete_is_withheld_unless_the_rule_sends_it_or_the_destination_ma
 }
 
 #[test]
+fn a_permanent_delete_from_before_the_upgrade_is_not_pending() {
+    let (good, bad) = (object(1, "fra"), object(2, "fra"));
+    let (rolled_back, both) = ([&good, &purged(&bad, 3)], [&good, &bad]);
+    for (since, expected) in [(3, Cause::Pending), (4, Cause::EarlierPurge)] {
+        let mut terms = members();
+        terms.here.rules[0].deletes_since = Some(since);
+        terms.there.rules[0].deletes_since = Some(since);
+        assert_eq!(cause(&terms, &rolled_back, &both), Some((Side::There, expected)));
+        assert_eq!(cause(&terms, &both, &rolled_back), Some((Side::Here, expected)));
+    }
+}
+
+#[test]
 fn a_substitute_hides_what_an_erased_or_expired_marker_hid_until_a_client_removes_it() {
     let data = object(1, "ams");
     let deleted = marker(2, &data);
@@ -127,8 +140,8 @@ fn an_expiry_reaches_only_the_sites_that_share_the_rules() {
     for here in [[&data, &expiry], [&expired(&data), &expired(&expiry)]] {
         assert_eq!(mismatch(&members(), &here, &[&data]).unwrap().hiding.unwrap().marker("k"), expiry);
         let rule_removed = ComparedPair { expiries_until: Some(Hlc::from_millis(DAY - 1)), ..members() };
-        for terms in [archive(), rule_removed] {
-            assert_eq!(cause(&terms, &here, &[&data]), Some((Side::There, Cause::Expired)));
+        for (terms, expected) in [(archive(), Cause::Archived), (rule_removed, Cause::Expired)] {
+            assert_eq!(cause(&terms, &here, &[&data]), Some((Side::There, expected)));
         }
         assert_eq!(mismatch(&members(), &here, &[&object(2, "ams")]).unwrap().hiding, None);
     }

@@ -20,6 +20,7 @@ fn rule() -> Projection {
         forward_all: false,
         delete_markers: true,
         version_deletes: true,
+        deletes_since: None,
         object_tags: true,
         object_lock: true,
         since: None,
@@ -375,13 +376,16 @@ fn state() -> impl Strategy<Value = Version> {
 fn any_rule() -> impl Strategy<Value = Projection> {
     let filter = prop::option::of("[xy]");
     let since = prop::option::of(0u64..7);
-    (any::<[bool; 4]>(), filter, since).prop_map(|([forward_all, markers, deletes, object_tags], filter, since)| {
+    let times = (since.clone(), since);
+    (any::<[bool; 4]>(), filter, times).prop_map(|([forward_all, markers, deletes, object_tags], filter, times)| {
+        let (since, deletes_since) = times;
         Projection {
             object_tags,
             since,
             forward_all,
             delete_markers: markers,
             version_deletes: deletes,
+            deletes_since: deletes_since.filter(|_| markers && !deletes),
             tags: filter.into_iter().map(|value| ("class".to_string(), value)).collect(),
             ..rule()
         }
@@ -394,6 +398,7 @@ fn settings(rule: &Projection) -> Settings {
         forward_all: rule.forward_all,
         delete_markers: rule.delete_markers,
         version_deletes: rule.version_deletes,
+        deletes_since: rule.deletes_since,
         object_tags: rule.object_tags,
         prefix: rule.prefix.clone(),
         tags: rule.tags.clone(),

@@ -20,6 +20,7 @@ fn any_scope() -> impl Strategy<Value = Scope> {
         yields_to,
         delete_markers: on.0,
         version_deletes: on.1,
+        skips_later_deletes: on.0 && !on.1,
         object_tags: on.4,
         object_lock: on.3,
         forward_all: on.2,
@@ -102,6 +103,12 @@ fn every_reason_to_send_nothing_is_told_and_is_one() {
         (Settings { delete_markers: false, ..s() }, &*plain, None),
         (Settings { version_deletes: false, ..s() }, &purged, Some("the rule does not replicate permanent deletes")),
         (Settings { version_deletes: false, ..s() }, &*plain, None),
+        (Settings { version_deletes: false, deletes_since: Some(9), ..s() }, &purged, None),
+        (
+            Settings { version_deletes: false, deletes_since: Some(10), ..s() },
+            &purged,
+            Some("the rule does not replicate the permanent deletes from before this site's upgrade"),
+        ),
         (Settings { forward_all: true, ..s() }, &*foreign, Some("the version came from this peer")),
         (s(), &*foreign, Some("the version was neither created nor changed at this site")),
     ] {
@@ -136,6 +143,17 @@ fn a_scope_of_before_there_was_object_lock_let_guards_travel() {
     let mut kept = serde_json::to_value(Scope { object_lock: false, ..settings().scope() }).expect("it is plain data");
     kept.as_object_mut().expect("a struct").remove("object_lock");
     assert_eq!(serde_json::from_value::<Scope>(kept).expect("one field is missing"), settings().scope());
+}
+
+#[test]
+fn an_upgrade_does_not_widen_a_saved_scope_but_that_of_the_peer_does() {
+    let saved = r#"{"filter":{"prefix":"","tags":{}},"yields_to":[],"delete_markers":true,"version_deletes":false,"object_tags":true,"object_lock":true,"forward_all":false}"#;
+    let upgraded = Settings { version_deletes: false, deletes_since: Some(9), ..settings() }.scope();
+    assert_eq!(serde_json::to_string(&upgraded).unwrap(), saved);
+
+    let to_earlier_peer = Settings { version_deletes: false, ..settings() }.scope();
+    assert!(to_earlier_peer.is_within(&upgraded) && !upgraded.is_within(&to_earlier_peer));
+    assert!(upgraded.has_objects_within(&to_earlier_peer));
 }
 
 proptest! {

@@ -258,3 +258,16 @@ fn one_poll_stays_open_and_the_answer_to_an_earlier_run_publishes_nothing() {
     assert_eq!(poll(&publish(&mut link, 15, 9)), None);
     assert_eq!(link.take_published(), 9);
 }
+
+#[test]
+fn a_version_that_was_parked_before_the_link_had_an_order_counts_as_skipped() {
+    let checkpoint = Checkpoint { cursor: Some(cursor(1)), floor: Some(cursor(0)), ..Checkpoint::default() };
+    let parked = vec![rows::row("parked", 99, RowState::Parked)];
+    let settings = Settings { commit_order: true, ..settings() };
+    let machine = Machine::new(settings, Some(checkpoint), parked, Options::seeded(1));
+    let mut link = Driven { machine, actions: Vec::new(), run: 0 };
+    acknowledge(&mut link, 0, Event::PeerUp(Mode::Staged), None);
+
+    assert_eq!(acknowledge(&mut link, 1, changed(2..=3), None).len(), 2);
+    assert_eq!(link.order_state().unwrap().disorder, Some(Disorder::Skipped));
+}

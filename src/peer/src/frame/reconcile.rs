@@ -80,6 +80,9 @@ mod answer {
 
 /// The number of the field that asks for a scan.
 const WANTS_SCAN: u32 = 12;
+/// The number of the field that limits `flag::VERSION_DELETES` to the deletes since a time. Release 0.4.0 ignores it, and so
+/// reports all of them.
+const DELETES_SINCE: u32 = 13;
 
 impl Question {
     /// Asks a site on an external store to scan the bucket before it answers. Other sites ignore this.
@@ -101,7 +104,7 @@ impl Question {
         let set = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
         let flags = set(p.forward_all, flag::FORWARD_ALL)
             | set(p.delete_markers, flag::DELETE_MARKERS)
-            | set(p.version_deletes, flag::VERSION_DELETES)
+            | set(p.version_deletes || p.deletes_since.is_some(), flag::VERSION_DELETES)
             | set(p.object_lock, flag::OBJECT_LOCK)
             | set(!p.object_tags, flag::WITHOUT_TAGS);
         f.put(1, &self.bucket);
@@ -113,6 +116,7 @@ impl Question {
         let yields_to: Vec<_> = p.yields_to.iter().map(|f| (f.prefix.clone(), f.tags.clone())).collect();
         f.put(10, &yields_to);
         f.put_some(11, &p.since);
+        f.put_some(DELETES_SINCE, &p.deletes_since.filter(|_| !p.version_deletes));
         let bounds = |range: &KeyRange| (range.after.clone(), range.upto.clone());
         match &self.ask {
             RangeQuestion::Digests(ranges) => f.put(7, &ranges.iter().map(bounds).collect::<Vec<_>>()),
@@ -130,6 +134,7 @@ impl Question {
     pub(super) fn from_fields(mut f: Fields, is_items: bool) -> Result<Self, Error> {
         let flags: u8 = f.need(6)?;
         let AtMost(yields_to) = f.need::<AtMost<YIELDS_TO_MAX, (String, BTreeMap<String, String>)>>(10)?;
+        let deletes_since: Option<u64> = f.take(DELETES_SINCE)?;
         let projection = Projection {
             prefix: f.need(2)?,
             tags: f.need(3)?,
@@ -138,7 +143,8 @@ impl Question {
             target: Origin::new(&f.need::<String>(5)?),
             forward_all: flags & flag::FORWARD_ALL != 0,
             delete_markers: flags & flag::DELETE_MARKERS != 0,
-            version_deletes: flags & flag::VERSION_DELETES != 0,
+            version_deletes: flags & flag::VERSION_DELETES != 0 && deletes_since.is_none(),
+            deletes_since,
             object_tags: flags & flag::WITHOUT_TAGS == 0,
             object_lock: flags & flag::OBJECT_LOCK != 0,
             since: f.take(11)?,

@@ -97,6 +97,7 @@ fn question(ask: RangeQuestion) -> Message {
         forward_all: true,
         delete_markers: false,
         version_deletes: true,
+        deletes_since: None,
         object_tags: true,
         object_lock: false,
         since: None,

@@ -54,7 +54,7 @@ impl Explainer {
             return Err(AdminError::NotFound(format!("no version of {bucket}/{key} exists at this site")));
         }
         let mut places: Vec<Vec<Place>> = versions.iter().map(|_| Vec::new()).collect();
-        let set = self.status.rules.borrow().clone();
+        let set = self.status.links.applied();
         let links = plan::links(&set, &self.status.site)
             .into_iter()
             .filter(|(_, view)| view.rule.bucket == bucket && !view.rule.is_import());
@@ -114,13 +114,14 @@ impl Explainer {
                 && version.purged().is_some_and(|it| it.origin.as_str() == self.site_id && !it.removes_marker())
         });
         let mut versions = Vec::from_iter(deleted.iter().map(|version| version_places(version, Vec::new())));
-        let set = self.status.rules.borrow().clone();
+        let set = self.status.links.applied();
         for (name, view) in plan::links(&set, &self.status.site) {
             if deleted.is_empty() || view.rule.bucket != bucket || view.rule.is_import() {
                 continue;
             }
             let rule = Projection::of(&view.settings());
-            if rule.version_deletes || !key.starts_with(&rule.prefix) {
+            let is_sent = |version: &Version| version.purged().is_some_and(|purge| rule.sends_purge(purge));
+            if deleted.iter().all(is_sent) || !key.starts_with(&rule.prefix) {
                 continue;
             }
             // With this projection, the peer also reports its own deletes.

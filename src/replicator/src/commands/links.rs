@@ -124,7 +124,8 @@ impl Commands {
         for link in self.named(Some(rule), peer)? {
             let route = self.status.links.watch(&link.name).and_then(|it| it.route.borrow().clone());
             let Some(route) = route else { continue };
-            counts.extend(if link.rule.commit_order { route.limits.order.skip(which.clone()).await } else { Some(0) });
+            let is_ordered = link.rule.orders_to(&link.name.peer);
+            counts.extend(if is_ordered { route.limits.order.skip(which.clone()).await } else { Some(0) });
         }
         if counts.is_empty() { Err(not_pushed_here()) } else { Ok(counts.into_iter().sum()) }
     }

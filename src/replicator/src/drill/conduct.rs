@@ -463,7 +463,7 @@ impl Conductor {
         };
         for (state, whose) in [(&here, "from this site"), (&there, "from the peer")] {
             let outcome = state.verdict.as_deref().map(Outcome::of);
-            if !matches!(outcome, Some(Outcome::Equal | Outcome::Withheld | Outcome::Different | Outcome::Behind)) {
+            if !matches!(outcome, Some(Outcome::Equal | Outcome::Archived | Outcome::Different | Outcome::Behind)) {
                 let verdict = state.verdict.as_deref().unwrap_or("none");
                 bail!("the comparison {whose} was inconclusive: {verdict}");
             }

@@ -164,7 +164,7 @@ pub(super) async fn accepts(site: &DrillSite, peer: &PeerDoc, id: &str, link: &L
         let (peer, granted) = (&peer.name, &grant.prefix);
         bail!("Peer {peer} at site {site} may write to bucket {bucket} only under prefix {granted:?}");
     }
-    if link.markers && !grant.deletes || link.purges && !grant.version_deletes {
+    if (link.markers || link.purges) && !grant.deletes {
         let peer = &peer.name;
         bail!(
             "Peer {peer} at site {site} does not allow the deletes that the rule replicates to bucket {bucket}, \

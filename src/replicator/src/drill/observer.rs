@@ -46,7 +46,7 @@ pub(super) async fn state(site: &DrillSite, id: &str) -> DrillState {
         state.differences += link.differences() + if is_canary { link.pending } else { 0 };
         state.versions += link.versions;
         let severity = |outcome| match outcome {
-            Outcome::Equal | Outcome::Withheld => 0,
+            Outcome::Equal | Outcome::Archived => 0,
             Outcome::Behind => 1,
             Outcome::Different => 2,
             Outcome::Repaired | Outcome::Unknown => 3,

@@ -53,10 +53,13 @@ impl Verifications {
         }
         let is_meant =
             |link: &ActiveLink| link.view.rule.name == rule && peer.is_none_or(|peer| link.name.peer == peer);
-        let comparison = |link: &ActiveLink| Comparison {
-            existing,
-            content,
-            ..self.comparer.comparison(&link.view, link.watch.clone(), repair)
+        let comparison = |link: &ActiveLink| {
+            let mut comparison =
+                Comparison { content, ..self.comparer.comparison(&link.view, link.watch.clone(), repair) };
+            if existing {
+                comparison.include_existing();
+            }
+            comparison
         };
         let active = Vec::from_iter(self.links.active().into_iter().filter(is_meant));
         let links = Vec::from_iter(active.iter().map(comparison));

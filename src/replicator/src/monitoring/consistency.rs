@@ -14,13 +14,14 @@ const BLOCKER_BYTES_MIN: u64 = 1 << 20;
 /// Sets the state and the blocker of a `replica` that has been dated.
 pub(super) fn judge(replica: &mut Consistency, link: &LinkReport, rule: &Rule, watch: &LinkWatch) {
     let order = watch.route.borrow().as_ref().and_then(|route| route.limits.order.shown.lock().clone());
-    let Some(order) = order.filter(|_| rule.commit_order) else {
+    let is_ordered = rule.orders_to(&link.peer);
+    let Some(order) = order.filter(|_| is_ordered) else {
         // Such a rule acknowledges a write only once the peer has it.
         let is_synchronous = rule.synchronous.is_some_and(|it| it.needs_all && !it.continues);
         let has_drained = replica.as_of.is_some() && !replica.is_behind && link.existing_versions == Some(0);
         replica.state = match &*watch.far_end.borrow() {
             _ if is_synchronous && has_drained => ReplicaState::Consistent,
-            _ if is_synchronous || rule.commit_order => ReplicaState::Unknown,
+            _ if is_synchronous || is_ordered => ReplicaState::Unknown,
             Some(FarEnd::Site(connection)) if connection.publishes() => ReplicaState::Unordered,
             Some(_) => ReplicaState::OlderPeer,
             None => ReplicaState::Unordered,

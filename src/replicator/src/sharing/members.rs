@@ -11,6 +11,7 @@ use isthmus_report::Condition;
 use isthmus_report::site_replication::{Allowed, MemberReport, MemberState, SiteReplicationReport};
 use isthmus_rule::Resources;
 use isthmus_rule::derived::{Acceptance, Derivation};
+use isthmus_rule::link_terms::Windowless;
 use isthmus_rule::site_replication::{Member, members_and_class_peers, recovery_window};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -130,12 +131,15 @@ pub struct Members {
     /// Whether the store gives replicated buckets a default window, or `None` until it has been configured.
     pub(crate) has_default_windows: Mutex<Option<bool>>,
     pub(crate) rule_windows: rule_windows::RuleWindows,
-    /// Notified when a peer accepts other deletes than before.
+    /// Notified when a peer or the local store has said something new about permanent deletes or batches.
     pub(crate) acceptances: Notify,
     /// When a link last found a mass delete in each bucket, in Unix milliseconds.
     mass_deletes: Mutex<BTreeMap<String, u64>>,
     /// Whether the derived rules are still missing after the start.
     pub(crate) is_loading: AtomicBool,
+    /// Whether the store is not configured yet, because a resource that cannot be read may be a SiteReplication, whose buckets
+    /// it must not forget.
+    pub(crate) is_doubtful: AtomicBool,
     /// Why the store has not listed the shared buckets.
     pub(crate) store_error: Mutex<Option<String>>,
     /// The reads of the store's list, each with the update of the derived rules.
@@ -150,8 +154,8 @@ pub struct Members {
     configured: tokio::sync::Mutex<Option<Configuration>>,
 }
 
-/// Returns what this site allows with a member.
-pub(crate) fn allowed(member: &Member) -> Allowed {
+/// Returns what this site allows with a member. `keeps_deleted` is the result of [`Members::keeps_all_deleted`].
+pub(crate) fn allowed(member: &Member, keeps_deleted: bool) -> Allowed {
     let Member { sends, receives, settings, accounts, version_deletes, .. } = *member;
     let recovery_days = member.recovery_days();
     let version_deletes = version_deletes || recovery_days.is_some();
@@ -163,6 +167,7 @@ pub(crate) fn allowed(member: &Member) -> Allowed {
         accounts,
         recovery_days,
         version_deletes,
+        keeps_deleted,
         classes,
         is_external: member.is_external,
     }
@@ -185,6 +190,7 @@ impl Members {
             has_default_windows: Mutex::default(),
             rule_windows: Default::default(),
             acceptances: Notify::new(),
+            is_doubtful: AtomicBool::new(false),
             mass_deletes: Mutex::default(),
             group_conditions: Default::default(),
             open_waits: Semaphore::new(clearance::OPEN_WAITS_MAX),
@@ -202,8 +208,10 @@ impl Members {
     /// Reports on all members, without I/O.
     pub fn report(&self) -> SiteReplicationReport {
         let (now, error) = (self.clock.now_millis(), self.store_error.lock().clone());
+        let keeps_deleted = self.keeps_all_deleted();
         let all = self.all.lock();
-        let members = all.values().map(|(member, known)| describe::member(member, known, error.as_deref(), now));
+        let members =
+            all.values().map(|(member, known)| describe::member(member, known, keeps_deleted, error.as_deref(), now));
         SiteReplicationReport { members: members.collect() }
     }
 
@@ -293,17 +301,27 @@ impl Members {
         self.windows.lock().recovery_days(bucket, class).is_some()
     }
 
-    /// Whether this site keeps what is deleted in a versioned bucket, under any window. A promise to a peer must wait for
-    /// `configure`, and does not hold for the audit log or a migrating bucket.
+    /// Whether this site keeps or hides what is deleted in every replicated bucket, as far as is known.
+    pub(crate) fn keeps_all_deleted(&self) -> bool {
+        if self.store.external().is_some() {
+            return Windowless::ExternalSite.hides_deleted();
+        }
+        *self.has_default_windows.lock() == Some(true)
+    }
+
+    /// Whether this site keeps or hides what is deleted in a versioned bucket. A promise to a peer must wait for
+    /// [`Members::confirm_windows`], and does not hold for the audit log or a migrating bucket.
     pub fn keeps_deleted(&self, bucket: &str, class: Option<&str>) -> bool {
         if isthmus_drill::is_canary(bucket) {
             return false;
         }
+        if self.store.external().is_some() {
+            return self.keeps_all_deleted();
+        }
         let has_flow = self.flows.lock().as_ref().is_some_and(|flows| flows.default_days(bucket, true, &[]).is_some());
         let bindings = self.select(|_, known| known.buckets.as_ref()?.buckets.get(bucket)?.binding.clone());
         let is_replicated = has_flow || !bindings.is_empty();
-        let has_defaults = *self.has_default_windows.lock() == Some(true);
-        is_replicated && has_defaults || self.has_explicit_window(bucket, class)
+        is_replicated && self.keeps_all_deleted() || self.has_explicit_window(bucket, class)
     }
 
     /// Whether the store must apply windows to its buckets even if the site has no members.
@@ -435,10 +453,31 @@ impl Members {
             // A request that is cancelled or fails may take effect.
             *configured = None;
             let has_defaults = self.send_configuration(&wanted).await?;
-            *self.has_default_windows.lock() = Some(has_defaults);
+            if self.has_default_windows.lock().replace(has_defaults) != Some(has_defaults) {
+                self.acceptances.notify_one();
+            }
             *configured = Some(wanted);
         }
         Ok(())
+    }
+
+    /// Makes sure that the store has the recovery windows of the current resources, or else that `keeps_deleted` promises none.
+    pub(crate) async fn confirm_windows(&self) -> Result<(), StoreError> {
+        let must_wait = self.is_doubtful.load(Ordering::SeqCst) && self.windows.lock().is_empty();
+        if self.store.external().is_some() || must_wait {
+            return Ok(());
+        }
+        match self.configure().await {
+            Err(StoreError::Unsupported) => Ok(()),
+            configured => configured,
+        }
+    }
+
+    /// Whether this site could undo a permanent delete that it takes from a peer now.
+    pub(crate) async fn can_undo_deletes(&self, peer: &str, bucket: &str) -> Result<bool, StoreError> {
+        self.confirm_windows().await?;
+        let class = self.binding(peer, bucket).and_then(|binding| binding.class);
+        Ok(self.keeps_deleted(bucket, class.as_deref()))
     }
 
     /// Configures the store with the newest request that it understands, and returns whether that has default windows.

@@ -1,5 +1,5 @@
 //! Replicates the buckets of SiteReplications and BucketClasses: has the store exchange them with each member, and publishes the
-//! written resources together with the rules and grants of the shared buckets, and with what recovery windows add to written rules.
+//! written resources together with the rules and grants of the shared buckets, and with the terms of each link.
 //!
 //! Only the store's answer or a changed resource removes a derived rule, so an outage never costs a link its position.
 mod exchange;
@@ -55,8 +55,9 @@ impl SiteSync {
         members.replace(&published.borrow(), &site);
         let has_members = !members.select(|_, _| Some(())).is_empty();
         members.is_loading.store(has_members, Ordering::SeqCst);
-        // A link that started without its rule's window would have to compare its bucket again.
-        published.send_modify(|snapshot| members.apply_rule_windows(snapshot, &site));
+        members.is_doubtful.store(!has_members && !published.borrow().is_complete(), Ordering::SeqCst);
+        // A link that started without its terms would have to compare its bucket again.
+        published.send_modify(|snapshot| members.apply_link_terms(snapshot, &site));
         let exchange = Exchange::serving(members.clone(), channel.clone());
         let peer_windows = PeerWindows::serving(members.clone(), channel, published.subscribe());
         SiteSync { site, written, published, members, exchange, peer_windows }
@@ -89,14 +90,15 @@ impl SiteSync {
                 () = self.members.acceptances.notified() => {}
             }
             let snapshot = written.borrow_and_update().clone();
-            if self.members.replace(&snapshot, &self.site) {
+            let ends_doubt = self.members.is_doubtful.load(Ordering::SeqCst) && snapshot.is_complete();
+            if self.members.replace(&snapshot, &self.site) || ends_doubt {
                 self.members.listings.wake();
             }
             self.publish(snapshot);
         }
     }
 
-    /// Keeps one task for each peer that a rule with a recovery window sends to.
+    /// Keeps one task for each peer that a written rule sends to.
     fn update_questions(&self, running: &mut Questions) {
         let windows = &self.members.rule_windows;
         let wanted = windows.applied.borrow().questions.clone();
@@ -114,10 +116,9 @@ impl SiteSync {
 
     async fn follow_store(&self) {
         let listings = &self.members.listings;
-        // A resource that cannot be read may be a SiteReplication, whose buckets the store must not forget.
-        let is_doubtful = !self.members.is_loading() && !self.written.borrow().is_complete();
-        if is_doubtful {
+        if self.members.is_doubtful.load(Ordering::SeqCst) {
             listings.wanted().await;
+            self.members.is_doubtful.store(false, Ordering::SeqCst);
         }
         let (mut worker, mut revision) = (None, None);
         loop {
@@ -197,7 +198,7 @@ impl SiteSync {
             let derivation = derived::add(&mut snapshot, &self.site, &member, &shared, there.as_ref());
             self.members.with(&member.peer, |_, known| known.derivation = derivation);
         }
-        self.members.apply_rule_windows(&mut snapshot, &self.site);
+        self.members.apply_link_terms(&mut snapshot, &self.site);
         // The previous snapshot is freed after the lock has been released.
         self.published.send_modify(|current| {
             std::mem::swap(current, &mut snapshot);

@@ -86,7 +86,7 @@ fn destination(view: &LinkView) -> Destination {
             rule: rule.name.clone(),
             site: view.peer.site_id(),
             relays: rule.forward_all,
-            sends_version_deletes: rule.replicate.version_deletes,
+            sends_version_deletes: settings.sends_deletes(),
             sends_tags: rule.replicate.tags,
             sends_object_lock: rule.replicate.object_lock,
             synchronous: rule.synchronous,

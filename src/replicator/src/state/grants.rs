@@ -105,7 +105,7 @@ impl Grants {
             Some((peer.narrowed(bucket, grant), grant.is_some_and(Grant::is_pattern), has_migration))
         });
         let Some((mut peer, is_pattern, has_migration)) = found else { return Ok(None) };
-        if is_pattern && self.audit_bucket(store).await?.may_be(store, bucket).await? {
+        if is_pattern && self.may_be_audit_bucket(store, bucket).await? {
             peer.inbound.clear();
         } else if is_pattern && has_migration {
             let status = store.migration(bucket, MigrationRequest::Status).await?;
@@ -114,6 +114,11 @@ impl Grants {
             }
         }
         Ok(Some(peer))
+    }
+
+    /// Whether a bucket may be that of the audit log, which no pattern matches and which has no recovery window.
+    pub async fn may_be_audit_bucket(&self, store: &dyn Store, bucket: &str) -> Result<bool, Error> {
+        self.audit_bucket(store).await?.may_be(store, bucket).await
     }
 
     async fn audit_bucket(&self, store: &dyn Store) -> Result<AuditBucket, Error> {

@@ -8,11 +8,16 @@ use crate::index::Index;
 use crate::resource::drill::{DrillScope, FailoverDrillSpec};
 use crate::resource::job::{Compare, JobType, ReplicationJobSpec};
 use crate::resource::replication_rule::Brake;
+use crate::site_replication::recovery_window::INHERIT;
 use crate::{ForeignDoc, Resources, Rule, SiteDoc};
 use isthmus_drill::Plan;
 use isthmus_support::document::Node;
+use serde_json::Value as Json;
 use std::net::IpAddr;
 use storage_core::access::user_policy_warnings;
+
+const DELETES_FOLLOW: &str =
+    "permanent deletes follow deleteMarkers between sites of this release; remove the field once all are upgraded";
 
 /// The path of a field, and a message that says why it has no effect and what to do.
 pub(super) type Warning = (&'static str, String);
@@ -43,9 +48,7 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &Resources, index: &I
             ),
         ]),
         Doc::Rule(rule) => {
-            let lacks_window = rule.order_with_window.is_some() && rule.recovery_window.is_none();
-            let of_options =
-                select([(lacks_window, "spec.orderWithWindow", "the rule has no recoveryWindow; remove the field")]);
+            let of_options = former_options(rule, &spec_of(node), rules);
             let fields = ["spec.brake", "spec.brakeRelease", "spec.holdRecoverableDeletes"];
             [rule_warnings(rule, rules, index, groups), of_options, brake_warnings(node, &fields)].concat()
         }
@@ -67,9 +70,62 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &Resources, index: &I
             let why = format!("that site is no member; choose from {}", Vec::from_iter(members).join(", "));
             select([(is_unknown, "spec.switch.to", why.as_str())])
         }
-        Doc::SiteGroup(_) => brake_warnings(node, &["spec.template.brake", "spec.template.holdRecoverableDeletes"]),
-        Doc::Peer(_) | Doc::Class(_) => Vec::new(),
+        Doc::SiteGroup(_) => {
+            let template = &spec_of(node)["template"];
+            let is_chosen = chooses_deletes(&template["replicate"], template["transferClass"].is_null());
+            let of_deletes = select([(is_chosen, "spec.template.replicate.versionDeletes", DELETES_FOLLOW)]);
+            [of_deletes, brake_warnings(node, &["spec.template.brake", "spec.template.holdRecoverableDeletes"])]
+                .concat()
+        }
+        Doc::Peer(_) => {
+            let spec = spec_of(node);
+            let mut grants = spec["replicator"]["inbound"].as_array().into_iter().flatten();
+            let is_chosen =
+                grants.any(|it| it["deletes"] != "Disabled" && chooses_deletes(it, it["documents"].is_null()));
+            let why = "versionDeletes in its entries is not needed between sites of this release; remove it once all are upgraded";
+            select([(is_chosen, "spec.replicator.inbound", why)])
+        }
+        Doc::Class(_) => Vec::new(),
     }
+}
+
+fn spec_of(node: &Node) -> Json {
+    node.get("spec").map(Node::to_json).unwrap_or_default()
+}
+
+/// Whether a user has set `versionDeletes` in a map. The old CRDs filled in `Disabled`, along with every other default, so that
+/// value counts only in a resource that `omits_defaults`.
+fn chooses_deletes(map: &Json, omits_defaults: bool) -> bool {
+    let is_contradicted = map["versionDeletes"] == "Disabled" && map["deleteMarkers"] != "Disabled";
+    map["versionDeletes"] == "Enabled" || is_contradicted && omits_defaults
+}
+
+/// Returns warnings for the fields with which a rule of release 0.4.0 chose its order and its permanent deletes.
+fn former_options(rule: &Rule, spec: &Json, rules: &Resources) -> Vec<Warning> {
+    let omits_defaults = spec["transferClass"].is_null();
+    let may_reach_cloud = !rule.is_import() && rule.destinations.iter().any(|to| rules.foreign.contains_key(&to.peer));
+    select([
+        (
+            !may_reach_cloud && chooses_deletes(&spec["replicate"], omits_defaults),
+            "spec.replicate.versionDeletes",
+            DELETES_FOLLOW,
+        ),
+        (
+            spec["ordering"] == "None" && omits_defaults && !rule.is_per_key,
+            "spec.ordering",
+            "None means the default, which is commit order; remove the field, or set PerKey to give up the order",
+        ),
+        (
+            spec["orderWithWindow"] == true && rule.recovery_window.is_none(),
+            "spec.orderWithWindow",
+            "commit order is the default; remove the field",
+        ),
+        (
+            spec["recoveryWindow"] == INHERIT,
+            "spec.recoveryWindow",
+            "every rule uses the window of its bucket; remove the field once all peers are upgraded",
+        ),
+    ])
 }
 
 /// Returns warnings for those `fields` of the former mass-delete brake that have another value than the old CRDs filled in.

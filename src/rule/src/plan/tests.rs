@@ -27,7 +27,7 @@ fn peer(name: &str) -> PeerDoc {
     PeerDoc::bare(name)
 }
 fn rule(name: &str, peers: &[&str]) -> Rule {
-    let to = |p: &&str| Destination { peer: p.to_string(), bucket: "b".into(), bandwidth: None, suspend: false };
+    let to = |p: &&str| Destination::new(p, "b");
     Rule {
         uid: derive_uid("fra", "ReplicationRule", "default", name),
         name: name.into(),
@@ -50,6 +50,8 @@ fn rule(name: &str, peers: &[&str]) -> Rule {
         read_from_peers: false,
         is_bulk: false,
         commit_order: false,
+        is_per_key: false,
+        deletes_since: 0,
         brake_release: 0,
         bandwidth: None,
         rpo_millis: None,
@@ -57,7 +59,6 @@ fn rule(name: &str, peers: &[&str]) -> Rule {
         synchronous: None,
         kms_key: None,
         recovery_window: None,
-        order_with_window: None,
         awaits_default_forward: false,
         suspend: false,
         generation: 1,

@@ -105,9 +105,9 @@ pub struct BucketClassSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 6), regex(pattern = r"^[1-9][0-9]{0,4}d$"))]
     pub history_window: Option<String>,
-    /// How many days this site can restore whatever was overwritten, deleted or expired, such as `30d`. Deletes of versions
-    /// and buckets then take effect at every peer that has one too. Unless anybody has asked for versioning, versions expire
-    /// that long after they become noncurrent, except for those that already were. Default: 30 days in a class with peers.
+    /// How many days this site can restore whatever was overwritten, deleted or expired, such as `30d`. Unless anybody
+    /// has asked for versioning, versions expire that long after they become noncurrent, except for those that already were.
+    /// Default: 30 days in a class with peers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 6), regex(pattern = r"^[1-9][0-9]{0,4}d$"))]
     pub recovery_window: Option<String>,
@@ -130,7 +130,7 @@ pub struct BucketClassSpec {
     #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('24h')").message("rpo must be between 1s and 24h"))]
     pub rpo: Option<Duration>,
     /// With CommitOrder, a client that sees a write at a peer also sees every write that was acknowledged before it began.
-    /// Default: CommitOrder for a bucket with a recovery window, unless the peer has an external store.
+    /// PerKey or None preserves order only within each key. Default: CommitOrder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordering: Option<Ordering>,
     /// The risky settings that a Bucket may declare.

@@ -89,7 +89,8 @@ pub struct ReplicationJobStatus {
     /// Current phase: Pending, Running, Suspended, Complete or Failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
-    /// Outcome of the job: Consistent, Divergent, Repaired, Backfilled, or Withheld if only unreplicated deletes differ.
+    /// Outcome of the job: Consistent, Divergent, Repaired, Backfilled, or Archived if a one-way peer only has more
+    /// because it keeps expired objects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
     /// When the job began to run.

@@ -1,6 +1,6 @@
 //! The Peer resource: another isthmus site and what it may write here, or an external S3 target.
 use super::changes::Changes;
-use super::shared::{Bytes, CaRef, CrlRef, Duration, NameRef, Switch, conditions, off, on, region, yes};
+use super::shared::{Bytes, CaRef, CrlRef, Duration, NameRef, Switch, conditions, is_off, off, on, region, yes};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -59,11 +59,13 @@ pub struct Inbound {
     )]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub origins: Vec<String>,
-    /// Accepts delete markers and their removal. Default: Enabled.
+    /// Accepts deletes: delete markers, their removal, and the permanent deletes that this site can undo. Object Lock still
+    /// applies. Default: Enabled.
     #[serde(default = "on")]
     pub deletes: Switch,
-    /// Accepts permanent deletes of versions. Object Lock still applies. Default: Disabled.
-    #[serde(default = "off")]
+    /// Enabled accepts any permanent delete, and lets a peer of release 0.4.0 send them. Sites of this release do not need
+    /// it. Default: Disabled.
+    #[serde(default = "off", skip_serializing_if = "is_off")]
     pub version_deletes: Switch,
     /// Accepts the bucket's lifecycle, tag and CORS configuration. Policies need a SiteReplication. Default:
     /// Disabled.

@@ -1,5 +1,5 @@
 //! The ReplicationRule resource, which replicates one local bucket to one or more peers, or an external bucket into it.
-use super::shared::{Bytes, Duration, NameRef, Switch, conditions, is_obsolete, off, on};
+use super::shared::{Bytes, Duration, NameRef, Switch, conditions, is_obsolete, is_off, off, on};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -33,6 +33,10 @@ pub enum Ordering {
     #[default]
     None,
     CommitOrder,
+    PerKey,
+}
+fn is_unset(ordering: &Ordering) -> bool {
+    *ordering == Ordering::None
 }
 
 /// Selects the objects that a rule replicates. An object must match every field that is set.
@@ -52,13 +56,15 @@ pub struct Filter {
 /// The kinds of changes to replicate.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("self.versionDeletes == 'Disabled' || self.deleteMarkers == 'Enabled'").message("versionDeletes requires deleteMarkers to be Enabled"))]
+#[x_kube(validation = Rule::new("!has(self.versionDeletes) || self.versionDeletes == 'Disabled' || self.deleteMarkers == 'Enabled'").message("versionDeletes requires deleteMarkers to be Enabled"))]
 pub struct Replicate {
-    /// Replicates delete markers and their removal. Default: Enabled.
+    /// Replicates deletes: delete markers, their removal, and permanent deletes. The destination keeps what is permanently
+    /// deleted, out of its clients' sight. Default: Enabled.
     #[serde(default = "on")]
     pub delete_markers: Switch,
-    /// Replicates permanent deletes of versions. The peer's inbound grant must accept them too. Default: Disabled.
-    #[serde(default = "off")]
+    /// Enabled also sends permanent deletes to the destinations that cannot undo them: Azure, Google Cloud Storage, and a site
+    /// of release 0.4.0 without a recovery window. No effect otherwise. Default: Disabled.
+    #[serde(default = "off", skip_serializing_if = "is_off")]
     pub version_deletes: Switch,
     /// Replicates object tags and changes to them. Enabling it later also sends the tags of existing versions. Default:
     /// Enabled.
@@ -274,9 +280,10 @@ pub struct ReplicationRuleSpec {
     /// window. Default: Interactive.
     #[serde(default)]
     pub transfer_class: TransferClass,
-    /// None preserves order only within each key. With CommitOrder, a client that sees a write at the peer also sees
-    /// every write that was acknowledged before it began, such as the data of a backup. Default: None.
-    #[serde(default)]
+    /// With CommitOrder, a client that sees a write at the peer also sees every write that was acknowledged before it began,
+    /// such as the data of a backup. PerKey preserves order only within each key. None means the default. Default: the site's
+    /// choice for the bucket, or else CommitOrder between bundled stores unless the rule is synchronous.
+    #[serde(default, skip_serializing_if = "is_unset")]
     pub ordering: Ordering,
     /// No effect; remove it.
     #[serde(default, skip_serializing_if = "is_obsolete")]
@@ -311,17 +318,13 @@ pub struct ReplicationRuleSpec {
     /// No effect; remove it.
     #[serde(default, skip_serializing_if = "is_obsolete")]
     pub hold_recoverable_deletes: Option<bool>,
-    /// How many days this site can restore whatever was overwritten, deleted or expired in the bucket, such as `30d`, or
-    /// `inherit` for the window that the bucket already has. The rule then sends in commit order, and sends permanent
-    /// deletes while every destination has a window and accepts them, although ordering and replicate.versionDeletes have
-    /// their defaults. With mode ActiveActive, it accepts those of its destinations too. Unless anybody has asked for
-    /// versioning, versions expire that long after they become noncurrent, except for those that already were. Default: the
-    /// bucket has the window of its site or else 30 days, and the rule ignores it.
+    /// How many days this site can restore whatever was overwritten, deleted or expired in the bucket, such as `30d`. Unless
+    /// anybody has asked for versioning, versions expire that long after they become noncurrent, except for those that already
+    /// were. `inherit` means the default. Default: the window of the site, or else 30 days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 7), regex(pattern = r"^([1-9][0-9]{0,4}d|inherit)$"))]
     pub recovery_window: Option<String>,
-    /// Whether recoveryWindow selects CommitOrder. Default: true, unless the rule is synchronous, a destination cannot publish
-    /// changes in batches, or a SiteReplication without peers chooses the bucket's ordering.
+    /// Use ordering instead. The value false means PerKey, and true with a recoveryWindow means CommitOrder. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order_with_window: Option<bool>,
 }

@@ -98,6 +98,10 @@ pub(super) fn on() -> Switch {
 pub(super) fn off() -> Switch {
     Switch::Disabled
 }
+/// Leaves a switch that is off out of serialized resources, and so its default out of the schema.
+pub(super) fn is_off(switch: &Switch) -> bool {
+    *switch == Switch::Disabled
+}
 pub(super) fn region() -> String {
     "us-east-1".into()
 }

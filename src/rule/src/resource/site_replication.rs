@@ -1,6 +1,6 @@
 //! The SiteReplication resource, which replicates present and future buckets, their settings and the accounts.
 use super::replication_rule::{Brake, Ordering, TransferClass};
-use super::shared::{Bytes, Duration, NameRef, Switch, conditions, is_obsolete, off, on};
+use super::shared::{Bytes, Duration, NameRef, Switch, conditions, is_obsolete, is_off, off, on};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -61,14 +61,14 @@ impl Default for Buckets {
 /// The kinds of deletes to replicate.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("self.versionDeletes == 'Disabled' || self.deleteMarkers == 'Enabled'").message("versionDeletes requires deleteMarkers to be Enabled"))]
+#[x_kube(validation = Rule::new("!has(self.versionDeletes) || self.versionDeletes == 'Disabled' || self.deleteMarkers == 'Enabled'").message("versionDeletes requires deleteMarkers to be Enabled"))]
 pub struct Deletes {
-    /// Sends delete markers and their removal. Default: Enabled.
+    /// Sends deletes: delete markers, their removal, and permanent deletes. Default: Enabled.
     #[serde(default = "on")]
     pub delete_markers: Switch,
-    /// Sends and accepts permanent deletes of versions. Enable it at every site. A recoveryWindow does so too.
+    /// Enabled also exchanges permanent deletes with a site of release 0.4.0 that cannot undo them. No effect otherwise.
     /// Default: Disabled.
-    #[serde(default = "off")]
+    #[serde(default = "off", skip_serializing_if = "is_off")]
     pub version_deletes: Switch,
 }
 
@@ -92,8 +92,8 @@ pub struct Template {
     #[serde(default)]
     pub transfer_class: TransferClass,
     /// With CommitOrder, a client that sees a write at a peer also sees every write that was acknowledged before it began.
-    /// A resource without peers sets the default for its buckets, and has the last word on those that it lists by name.
-    /// Default: CommitOrder for a bucket with a recovery window, unless the peer has an external store.
+    /// PerKey or None preserves order only within each key. A resource without peers sets the default for all rules of its
+    /// buckets, and replaces other templates for those that it lists by name. Default: CommitOrder between bundled stores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordering: Option<Ordering>,
     /// No effect; remove it.
@@ -198,7 +198,7 @@ pub struct SiteReplicationSpec {
     #[schemars(length(max = 6), regex(pattern = r"^[1-9][0-9]{0,4}d$"))]
     pub history_window: Option<String>,
     /// How many days this site can restore whatever was overwritten, deleted or expired in the selected buckets, such as
-    /// `30d`, also without peers. Deletes of versions and buckets then take effect at every peer that has one too.
+    /// `30d`, also without peers.
     /// Unless anybody has asked for versioning, versions expire that long after they become noncurrent, except for those
     /// that already were. Default: 30 days for a replicated bucket, or no time limit if this site only receives it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -17,7 +17,7 @@ impl Choices {
         Choices(choices.collect())
     }
 
-    /// Whether commit order was chosen for a bucket, or `None` if its recovery window decides. `own` is the choice of the
+    /// Whether commit order was chosen for a bucket, or `None` if nothing was chosen. `own` is the choice of the
     /// resource that replicates the bucket, which yields only to one that names the bucket.
     pub fn orders(&self, bucket: &str, own: Option<&Ordering>) -> Option<bool> {
         let mut matching = self.0.iter().filter(|(buckets, _)| buckets.contains(bucket));

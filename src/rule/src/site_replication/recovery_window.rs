@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use storage_core::bucket_pattern;
 use storage_core::shared_buckets::{Flows, NamedWindow, Overrides, Window, Windows};
 
-/// The `recoveryWindow` of a rule that uses the window which its bucket already has.
+/// The `recoveryWindow` of a rule that means the same as none at all.
 pub const INHERIT: &str = "inherit";
 
 /// The recovery window that a ReplicationRule gives its bucket.

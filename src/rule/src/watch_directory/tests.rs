@@ -379,11 +379,11 @@ fn the_resources_have_every_kind_and_option() {
     ];
     let folder = Folder::with(&[("site.yaml", SITE), ("cold.yaml", COLD), ("others.yaml", &others.concat())]);
     folder.put("peer.yaml", &PEER.replace("spec:\n", "spec:\n  maxConnections: 7\n"));
-    folder.put("rule.yaml", &RULE.replace("15m", "15m, orderWithWindow: true"));
+    folder.put("rule.yaml", &RULE.replace("15m", "15m, orderWithWindow: false"));
     let own = folder.read(None).snapshot;
     let counts = [own.site_groups("fra").len(), own.failover_groups("fra").len(), own.classes("fra").len()];
     assert_eq!((counts, own.unmet("fra").len()), ([1, 1, 1], 1), "{:?}", own.problems);
-    assert_eq!((own.peers["ams"].connections_max, own.rules["logs"].order_with_window), (Some(7), Some(true)));
+    assert_eq!((own.peers["ams"].connections_max, own.rules["logs"].is_per_key), (Some(7), true));
     assert!(own.site_groups("ams").is_empty());
     let generated = Vec::from_iter(crate::site_replication::members(&own, "fra")[0].rule("media", None));
     assert_eq!(generated.len(), 1);

@@ -35,7 +35,7 @@ pub async fn get(
     // `mc` finds a rule's target by an ARN of MinIO's form.
     if !is_minio_client && let Some((saved, names)) = change::saved(handler, &bucket.name).await? {
         for (rule, name) in saved.rules.into_iter().zip(names) {
-            let is_same = |to: &&Destination| to.name == name && wanted::rule(&rule).is_ok_and(|it| it.is_met_by(to));
+            let is_same = |to: &&Destination| to.name == name && wanted::describes(&rule, to);
             let destination = others.iter().position(is_same).map(|index| others.remove(index));
             if destination.is_some() || name == wanted::IGNORED {
                 configuration.role.clone_from(&saved.role);

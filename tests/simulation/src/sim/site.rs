@@ -297,6 +297,7 @@ impl World {
             peer_origin: self.sites[peer].origin.clone(),
             delete_markers: edge.delete_markers,
             version_deletes: edge.version_deletes,
+            deletes_since: None,
             object_tags: true,
             object_lock: true,
             yields_to: Vec::new(),

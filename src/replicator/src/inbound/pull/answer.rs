@@ -44,13 +44,15 @@ fn sent(site: &Site, peer: &str, destination: Option<&str>) -> Vec<Sending> {
         let to =
             rule.destinations.iter().find(|to| to.peer == peer && destination.is_none_or(|name| name == to.bucket))?;
         let link = site.links.report(&LinkName { rule: rule.uid.clone(), peer: peer.into() });
+        let deletes_since = rule.sends_deletes(to).then_some(rule.deletes_since);
         Some(Sending {
             rule: rule.name.clone(),
             bucket: rule.bucket.clone(),
             destination: to.bucket.clone(),
             filter: rule.filter.clone(),
             delete_markers: rule.replicate.delete_markers,
-            version_deletes: rule.replicate.version_deletes,
+            version_deletes: deletes_since == Some(0),
+            deletes_since: deletes_since.filter(|since| *since > 0),
             relays: rule.forward_all,
             is_held: link.as_ref().is_some_and(|link| link.suspended.is_some()),
             since: link.and_then(|link| link.copies_since),

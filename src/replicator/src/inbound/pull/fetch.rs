@@ -23,7 +23,7 @@ use isthmus_link::project::Projection;
 use isthmus_link::reconcile::KeyRange;
 use isthmus_peer::channel::CallError;
 use isthmus_peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
-use isthmus_rule::allow::{Permission, Refusal, may_apply, origins, returning};
+use isthmus_rule::allow::{Permission, Refusal, accept_undoable_deletes, may_apply, origins, returning};
 use isthmus_rule::{Grant, PeerDoc};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,7 +42,7 @@ const PEER_TIMEOUT: Duration = Duration::from_mins(1);
 pub(super) enum Reach<'a> {
     /// The versions that this site wrote, as far as the peer's grant allows.
     Own,
-    /// The versions of all sites. An operator has asked for them, so only permanent deletes of data need a grant.
+    /// The versions of all sites. An operator has asked for them, so they need no grant.
     All,
     /// The versions that these lost sites have created or changed, as far as the peer's grant allows.
     Lost(&'a [String]),
@@ -66,11 +66,23 @@ struct Fetch<'a> {
     reach: Reach<'a>,
     /// The Peer resource, with the grant that decides which versions may be fetched from it.
     peer: PeerDoc,
+    deletes: FetchedDeletes,
     /// Whether the local bucket has Object Lock. If not, the locks that an archive has added are not fetched.
     has_lock: bool,
     /// The bucket name to pass to the store when fetched versions are applied.
     target: String,
     progress: Progress<'a>,
+}
+
+/// The permanent deletes of data that a fetch takes along with the versions of other sites.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FetchedDeletes {
+    None,
+    /// This site's own, and those that third sites have made since this time. The peer's own are left to its links, because
+    /// only they know which it may spread.
+    Since(u64),
+    /// The grant has `versionDeletes`.
+    All,
 }
 
 /// Why one version was not fetched.
@@ -180,8 +192,17 @@ impl Fetcher {
             None => bucket.clone(),
         };
 
+        let deletes = if peer.inbound.iter().any(|grant| grant.version_deletes) {
+            FetchedDeletes::All
+        } else if peer.inbound.iter().any(|grant| grant.deletes) && site.members.can_undo_deletes(name, bucket).await? {
+            accept_undoable_deletes(&mut peer);
+            FetchedDeletes::Since(site.upgrade.at())
+        } else {
+            FetchedDeletes::None
+        };
+
         let has_lock = site.comparer.store.bucket(bucket).await?.object_lock;
-        let fetch = Fetch { fetcher: self, source, reach, peer, has_lock, target, progress };
+        let fetch = Fetch { fetcher: self, source, reach, peer, deletes, has_lock, target, progress };
         let is_only_received = binding.is_some_and(|binding| !binding.sends);
         fetch.run(is_only_received).await.map_err(|why| anyhow!("cannot resync bucket {bucket} from {name}: {why}"))
     }
@@ -331,12 +352,19 @@ impl Fetch<'_> {
         {
             return None;
         }
-        if self.reach != Reach::Own && !self.peer.inbound.iter().any(|grant| grant.version_deletes) {
+        if self.reach != Reach::Own && self.deletes != FetchedDeletes::All {
             let is_purged = version.purged().is_some();
-            version.purges.retain(Stamp::removes_marker);
+            version.purges.retain(|purge| purge.removes_marker() || self.takes_purge(purge));
             return (is_purged == version.purged().is_some()).then_some(version);
         }
         (!version.is_by_lifecycle()).then_some(version)
+    }
+
+    fn takes_purge(&self, purge: &Stamp) -> bool {
+        let FetchedDeletes::Since(since) = self.deletes else { return self.deletes == FetchedDeletes::All };
+        let site = purge.origin.as_str();
+        let is_of_third_site = site != self.peer.site_id && !purge.origin.is_lifecycle();
+        site == self.fetcher.site.id || is_of_third_site && purge.hlc.millis() >= since
     }
 
     /// Fetches one version. Succeeds also if there is nothing to fetch any more.

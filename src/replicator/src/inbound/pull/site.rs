@@ -6,6 +6,7 @@ use crate::outbound::links::{ActiveLink, Links};
 use crate::sharing::members::{Members, bindings};
 use crate::state::grants::Grants;
 use crate::state::outages::Outages;
+use crate::state::upgrade::Upgrade;
 use anyhow::Context as _;
 use isthmus_drill::is_canary;
 use isthmus_peer::client::Connection;
@@ -25,6 +26,7 @@ pub(crate) struct Site {
     pub grants: Arc<Grants>,
     pub outages: Arc<Outages>,
     pub comparer: Comparer,
+    pub upgrade: Arc<Upgrade>,
     pub copies: Arc<CopyPulls>,
 }
 

@@ -7,7 +7,7 @@ use isthmus_backend::Error;
 use isthmus_link::{Reason, Why};
 use isthmus_peer::Ack;
 use isthmus_peer::frame::reconcile::Question;
-use isthmus_rule::allow::{Permission, may_apply};
+use isthmus_rule::allow::{Permission, accept_undoable_deletes, may_apply};
 use isthmus_rule::index::Index;
 use isthmus_rule::{Grant, PeerDoc, Resources};
 use storage_model::version::Version;
@@ -43,10 +43,14 @@ impl SiteReceiver {
         relayed: bool,
     ) -> Result<Permission, Ack> {
         let doc = self.peer_for(peer, bucket).await.map_err(|e| retry(Why::new(Reason::Unavailable, e.to_string())))?;
-        let Some(doc) = doc else {
+        let Some(mut doc) = doc else {
             let message = format!("Peer {peer} no longer exists at the receiving site");
             return Err(Ack::Refused(Why::new(Reason::Grant, message)));
         };
+        let needs_window = !version.purges.is_empty() && doc.inbound.iter().any(|it| it.deletes && !it.version_deletes);
+        if needs_window && Box::pin(self.can_undo_deletes(peer, bucket)).await? {
+            accept_undoable_deletes(&mut doc);
+        }
         let permission = may_apply(&doc, bucket, version, relayed).map_err(refused)?;
 
         // These obstacles pass by themselves. They come second, so that a forbidden version is refused instead of retried.
@@ -57,6 +61,16 @@ impl SiteReceiver {
             return Err(Ack::ClockAhead { after_ms });
         }
         Ok(permission)
+    }
+
+    /// Whether this site keeps what a peer permanently deletes in a bucket. While that is unknown, the peer must wait.
+    async fn can_undo_deletes(&self, peer: &str, bucket: &str) -> Result<bool, Ack> {
+        let later = |why: String| retry(Why::new(Reason::Unavailable, why));
+        if !self.members.can_undo_deletes(peer, bucket).await.map_err(|error| later(error.to_string()))? {
+            return Ok(false);
+        }
+        let is_audit_log = self.grants.may_be_audit_bucket(&*self.store, bucket).await;
+        Ok(!is_audit_log.map_err(|error| later(error.to_string()))?)
     }
 
     /// Checks that the sender of `epoch` still owns its link.

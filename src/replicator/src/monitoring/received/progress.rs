@@ -74,7 +74,8 @@ impl Progress {
             Some(entry) => entry.only.as_ref().zip(selection(rule, link)).map(|(a, b)| format!("{a}, and {b}")),
             None => selection(rule, link),
         };
-        let (state, is_staged) = (replica.state, rule.commit_order && !replica.is_serial);
+        let is_ordered = rule.orders_to(&link.peer);
+        let (state, is_staged) = (replica.state, is_ordered && !replica.is_serial);
         let entry = self.table.buckets.entry(to.into()).or_insert(Entry { state, is_staged, ..Entry::default() });
         (entry.only, entry.state, entry.is_staged) = (only, entry.state.max(state), entry.is_staged && is_staged);
         self.limit_bucket(to, certain.min(reported), cause(link, certain, reported));
@@ -83,7 +84,7 @@ impl Progress {
         // In commit order, everything waits behind a version that waits for an operator, unless that was skipped.
         let waiting = waiting_for_operator(link);
         let is_passed = replica.state == ReplicaState::Skipped && replica.blocker.is_none();
-        let is_blocked = rule.commit_order && (waiting > 0 || is_refused(link)) && !is_passed;
+        let is_blocked = is_ordered && (waiting > 0 || is_refused(link)) && !is_passed;
         if is_stopped(link) || is_blocked {
             return;
         }

@@ -93,7 +93,7 @@ impl Coordination {
         let link = link.with_context(|| format!("rule {rule} no longer replicates to site {site}"))?;
         ensure!(!link.view.settings().suspend, "replication to site {site} is suspended");
         let connection = self.connection(link).with_context(|| format!("site {site} is unreachable"))?;
-        if link.view.rule.commit_order {
+        if link.view.is_ordered() {
             let deadline = Instant::now() + EARLIER_TIMEOUT;
             for other in links.iter() {
                 if other.view.rule.name == rule && (other.name == link.name || self.must_precede(other).await?) {

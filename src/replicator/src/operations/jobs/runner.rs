@@ -117,7 +117,9 @@ impl JobRunner {
         limit.set(request.bytes_per_second);
         let pause = watch::Sender::new(request.is_suspended);
         let mut comparison = self.comparer.comparison(view, link, request.repair);
-        comparison.existing = request.existing;
+        if request.existing {
+            comparison.include_existing();
+        }
         comparison.content = request.content;
         comparison.limit = Some(limit.clone());
         comparison.pause = Some(pause.subscribe());

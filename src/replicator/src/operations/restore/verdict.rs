@@ -81,12 +81,16 @@ fn difference(mismatch: &Mismatch, to: u64) -> Option<&'static str> {
     let is_from_before = mismatch.version.hlc.millis() <= to;
     match (mismatch.cause, mismatch.side) {
         // An archive keeps what has expired here, and what its own clients wrote.
-        (Cause::Expired | Cause::Unexpired, Side::There) | (Cause::OneWay, Side::Here) => None,
-        (Cause::TooOld | Cause::WithheldPurge | Cause::WithheldMarker, _) if is_from_before => None,
-        (Cause::Expired | Cause::Unexpired, Side::Here) => {
+        (Cause::Expired | Cause::Archived | Cause::Unexpired, Side::There) | (Cause::OneWay, Side::Here) => None,
+        (Cause::TooOld | Cause::EarlierPurge | Cause::WithheldPurge | Cause::WithheldMarker, _) if is_from_before => {
+            None
+        }
+        (Cause::Expired | Cause::Archived | Cause::Unexpired, Side::Here) => {
             Some("a lifecycle rule has expired it; run the restore there too")
         }
-        (Cause::WithheldPurge | Cause::WithheldMarker, _) => Some("it stays, because the rule sends no such deletes"),
+        (Cause::EarlierPurge | Cause::WithheldPurge | Cause::WithheldMarker, _) => {
+            Some("it stays, because the rule sends no such deletes")
+        }
         (Cause::ChangedAtDestination, _) => Some("a client has changed it"),
         _ => Some("clients read something else; if nobody is writing to it, run: isthmus rule verify"),
     }

@@ -28,6 +28,7 @@ pub fn projection() -> Projection {
         forward_all: false,
         delete_markers: true,
         version_deletes: true,
+        deletes_since: None,
         object_tags: true,
         object_lock: true,
         since: None,

@@ -110,6 +110,12 @@ fn count(report: &mut LinkVerify, sides: &Sides, millis: u64) {
 }
 
 impl Comparison {
+    /// Extends the comparison to what is older than the rule, and to the permanent deletes from before the upgrade.
+    pub(crate) fn include_existing(&mut self) {
+        self.existing = true;
+        self.settings.version_deletes |= self.settings.deletes_since.take().is_some();
+    }
+
     fn begun(&self) -> LinkVerify {
         LinkVerify { is_import: self.watch.importer.is_some(), ..LinkVerify::begun(&self.peer, &self.bucket) }
     }

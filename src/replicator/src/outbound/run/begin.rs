@@ -199,7 +199,7 @@ async fn checkpoint_after_data_loss(
 
 /// Whether live changes should overtake the existing objects of a new link. Commit order and external targets need the feed's order.
 async fn needs_backfill(shared: &SiteResources, view: &LinkView, bucket: &str) -> Result<bool, store::Error> {
-    if view.rule.commit_order || matches!(view.peer, FarDoc::S3(_)) {
+    if view.is_ordered() || matches!(view.peer, FarDoc::S3(_)) {
         return Ok(false);
     }
     let interest = Interest::under(&view.rule.filter.prefix);

@@ -48,7 +48,7 @@ async fn send(route: &Route, settings: &Settings, peer: &FarEnd, deletes: Vec<Ch
 impl RunningLink<'_> {
     pub(super) fn start_searching_deletes(&mut self) {
         let search = &mut self.order.search;
-        if search.is_busy || !self.settings.version_deletes {
+        if search.is_busy || !self.settings.sends_deletes() {
             return;
         }
         if !self.link.is_overdue(self.clock.now_millis()) {

@@ -127,6 +127,12 @@ impl Importer {
 
     /// Applies one change of the source to the local bucket.
     pub(super) async fn push(self: &Arc<Self>, route: &Route, settings: &Settings, version: &Version) -> Pushed {
+        // The overwrite of a null version deletes too.
+        if (version.purged().is_some() || version.id.is_null())
+            && let Err(pushed) = route.wait_to_delete(settings).await
+        {
+            return pushed;
+        }
         let error = match self.transfer(route, settings, &version.key, version.id, Some(version.clone())).await {
             Ok(outcome) => return Pushed::Done(outcome),
             Err(error) => error,
@@ -182,7 +188,8 @@ impl Importer {
             only_adds: self.is_pull,
             restores: true,
             delete_markers: settings.delete_markers,
-            version_deletes: settings.version_deletes,
+            version_deletes: settings.sends_deletes(),
+            deletes_since: settings.deletes_since.unwrap_or(0),
             tags: settings.object_tags,
             locks: settings.object_lock,
         }

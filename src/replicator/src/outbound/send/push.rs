@@ -180,12 +180,10 @@ impl Route {
     ) -> Pushed {
         let live_id = version.is_live().then(|| source_id(version));
         let Some(mut version) = to_send(settings, version) else { return Pushed::Done(Outcome::Superseded) };
-        let is_permanent_delete = settings.version_deletes && version.purged().is_some();
-        if let Some(clearance) = self.limits.clearance.as_ref().filter(|_| is_permanent_delete)
-            && !Box::pin(clearance.wait_to_delete(&self.id)).await
+        if !version.purges.is_empty()
+            && let Err(pushed) = Box::pin(self.wait_to_delete(settings)).await
         {
-            // This does not count as an attempt. Once the peer has answered, the link sends the delete or leaves it out.
-            return Pushed::Failed(Failure::PeerGone);
+            return pushed;
         }
         let turn = self.limits.copies.turn(&version).await;
         if let Some(courier) = &self.limits.courier
@@ -265,6 +263,15 @@ impl Route {
         }
         let outgoing = Outgoing { body, traceparent, ..self.outgoing(version, settings.forward_all) };
         connection.push_in(outgoing, passage.slot(), passage.priority).await.map_or_else(push_error, push_result)
+    }
+
+    /// Waits until the destination has said that it can undo permanent deletes. The error does not count as an attempt. Once the
+    /// destination has answered, the link sends the delete or leaves it out.
+    pub(super) async fn wait_to_delete(&self, settings: &Settings) -> Result<(), Pushed> {
+        let Some(clearance) = self.limits.clearance.as_ref().filter(|_| settings.sends_deletes()) else {
+            return Ok(());
+        };
+        if clearance.wait_to_delete(&self.id).await { Ok(()) } else { Err(Pushed::Failed(Failure::PeerGone)) }
     }
 
     /// Reads a range of a version with `live`, or from what the store has kept for a link in commit order.

@@ -7,7 +7,7 @@ use super::rule_windows::RuleWindows;
 use isthmus_journal::LinkId;
 use isthmus_report::site_replication::MemberState;
 use isthmus_rule::derived::is_derived;
-use isthmus_rule::rule_window::Applied;
+use isthmus_rule::link_terms::Applied;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -62,8 +62,8 @@ impl Clearance {
         last.1
     }
 
-    /// Whether the link may send a permanent delete, now or soon. If only its rule's window asks for that, the peer must have
-    /// said that it can undo the delete.
+    /// Whether the link may send a permanent delete, now or soon. Unless its rule has `versionDeletes`, the destination must
+    /// have said that it can undo the delete.
     pub async fn wait_to_delete(&self, link: &LinkId) -> bool {
         let is_allowed = |applied: &Applied| {
             RuleWindows::link(applied, &link.rule, &self.peer).is_none_or(|it| !it.withholds_deletes)

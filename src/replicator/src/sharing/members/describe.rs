@@ -7,7 +7,13 @@ use storage_core::shared_buckets::BucketState;
 /// How long the result of a successful exchange counts as current. Idle sites repeat theirs several times as often.
 const CURRENT_MILLIS: u64 = 60_000;
 
-pub(super) fn member(member: &Member, known: &Known, store_error: Option<&str>, now: u64) -> MemberReport {
+pub(super) fn member(
+    member: &Member,
+    known: &Known,
+    keeps_deleted: bool,
+    store_error: Option<&str>,
+    now: u64,
+) -> MemberReport {
     let seconds_since = |at: u64| now.saturating_sub(at) as f64 / 1000.0;
     let is_current = |at: u64| now.saturating_sub(at) < CURRENT_MILLIS;
     let contact = &known.contact;
@@ -27,7 +33,7 @@ pub(super) fn member(member: &Member, known: &Known, store_error: Option<&str>, 
         classes: member.classes.iter().map(|class| class.name.clone()).collect(),
         state,
         message,
-        here: allowed(member),
+        here: allowed(member, keeps_deleted),
         there: contact.there,
         compared_at: contact.compared_at,
         overridden: known.derivation.overridden.iter().cloned().collect(),

@@ -1,16 +1,18 @@
-//! What the peers have said about the recovery windows of the buckets that written rules send to, and what follows for each link.
+//! What the destinations of the links have said about keeping deleted versions, and what follows for each link.
 use super::Members;
+use isthmus_backend::s3::cloud_name;
 use isthmus_report::consistency::{PeerWindow, WindowState};
-use isthmus_rule::rule_window::{self, Answer, Applied, LinkWindow};
-use isthmus_rule::{Resources, Rule};
+use isthmus_rule::link_terms::{self, Answer, Applied, Knowledge, LinkWindow, Windowless};
+use isthmus_rule::{ForeignDoc, Resources, Rule};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use tokio::sync::watch;
 
-/// The state of the rules that have a `recoveryWindow`.
+/// The state of all links' destinations.
 #[derive(Default)]
 pub(crate) struct RuleWindows {
-    /// What each peer last said about the recovery windows of its buckets, by Peer name.
+    /// What each peer last said about the buckets that written rules send to, by Peer name.
     pub answers: Mutex<BTreeMap<String, Answer>>,
     pub applied: watch::Sender<Applied>,
 }
@@ -21,41 +23,58 @@ impl RuleWindows {
     }
 }
 
+fn kind_of(target: &ForeignDoc) -> Windowless {
+    if cloud_name(&target.endpoint, &target.region).is_some() { Windowless::CloudTarget } else { Windowless::S3Target }
+}
+
 impl Members {
-    /// Adjusts the user-written rules of a snapshot to their recovery windows and to the peers' answers about theirs.
-    pub(crate) fn apply_rule_windows(&self, snapshot: &mut Resources, site: &str) {
+    /// Gives the links of a snapshot their order and their permanent deletes, by what is known about their destinations.
+    pub(crate) fn apply_link_terms(&self, snapshot: &mut Resources, site: &str) {
         let windows = self.windows.lock().clone();
         let answers = self.rule_windows.answers.lock().clone();
-        self.rule_windows.applied.send_replace(rule_window::apply(snapshot, site, &windows, &answers));
+        let members =
+            BTreeMap::from_iter(self.select(|member, known| Some((member.peer.clone(), known.acceptance.clone()?))));
+
+        // An import must not wait for a store that will not be asked.
+        let is_unasked = self.provisioning.is_none() || self.is_doubtful.load(Ordering::SeqCst);
+        let has_default_windows = self.has_default_windows.lock().or(is_unasked.then_some(false));
+
+        let known = Knowledge { answers: &answers, members: &members, has_default_windows, kind_of };
+        self.rule_windows.applied.send_replace(link_terms::apply(snapshot, site, &windows, &known));
     }
 
-    /// Reports on the window of a rule's link, if the rule has a `recoveryWindow`.
+    /// Reports on the destination of a written rule's link, if the rule has a `recoveryWindow` or the peer declines its deletes.
     pub(crate) fn peer_window(&self, rule: &Rule, peer: &str) -> Option<PeerWindow> {
-        let link = RuleWindows::link(&self.rule_windows.applied.borrow(), &rule.uid, peer)?;
-        let days = self.windows.lock().recovery_days(&rule.bucket, None);
-        Some(describe(rule, peer, link, days))
+        if rule.is_derived() || rule.is_import() {
+            return None;
+        }
+        describe(rule, peer, RuleWindows::link(&self.rule_windows.applied.borrow(), &rule.uid, peer)?)
     }
 }
 
-/// `days` is the length of the bucket's window at this site.
-fn describe(rule: &Rule, peer: &str, link: LinkWindow, days: Option<u32>) -> PeerWindow {
-    let LinkWindow { state, withholds_deletes } = link;
+fn describe(rule: &Rule, peer: &str, LinkWindow { state, withholds_deletes }: LinkWindow) -> Option<PeerWindow> {
+    let loses_deletes = withholds_deletes && rule.replicate.delete_markers;
+    let has_declined = matches!(state, WindowState::NoWindowAtPeer | WindowState::DeletesNotGranted);
+    let has_window = rule.recovery_window.is_some();
+    if !(has_window || loses_deletes && has_declined) {
+        return None;
+    }
+
     let to = rule.destinations.iter().find(|to| to.peer == peer).map_or(&rule.bucket, |to| &to.bucket);
-    let command = format!("run at {peer}: isthmus replicate {to} --recovery-window {}d", days.unwrap_or_default());
     let remedy = match state {
-        WindowState::NoWindowAtPeer => Some(command),
+        WindowState::NoWindowAtPeer => Some(format!("upgrade {peer} and its store, and see isthmus status there")),
         WindowState::DeletesNotGranted => {
-            Some(format!("set versionDeletes: Enabled in the inbound entry for {to} in the Peer resource at {peer}"))
+            Some(format!("set deletes: Enabled in the inbound entry for {to} in the Peer resource at {peer}"))
         }
-        WindowState::ExternalTarget => Some("give it a rule of its own, or enable replicate.versionDeletes".into()),
+        WindowState::ExternalTarget => Some("to delete there for good, enable replicate.versionDeletes".into()),
         _ => None,
     };
-
     let mut message = format!("{}: {peer} {}", rule.bucket, state.phrase());
-    let loses_deletes = withholds_deletes && rule.replicate.delete_markers;
     if let Some(remedy) = remedy.filter(|_| loses_deletes) {
         message += &format!(", so rule {} sends no permanent deletes; {remedy}", rule.name);
     }
-    let has_declined = matches!(state, WindowState::NoWindowAtPeer | WindowState::DeletesNotGranted);
-    PeerWindow { state, message, lets_sites_differ: rule.active_active && loses_deletes && has_declined }
+
+    // A rule that never asked for permanent deletes must not degrade its site in the middle of an upgrade.
+    let lets_sites_differ = has_window && rule.active_active && loses_deletes && has_declined;
+    Some(PeerWindow { state, message, lets_sites_differ })
 }

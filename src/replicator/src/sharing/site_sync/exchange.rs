@@ -160,7 +160,8 @@ impl Exchange {
         if member.resource.is_empty() && self.channel.lacks(peer, Capability::TeamBuckets) {
             return Err(Setback(MemberState::Unsupported, Capability::TeamBuckets.refusal(peer)));
         }
-        let mut offer = Offer { allowed: advertised(member), message: message?, windows: member.disclosed_windows() };
+        let allowed = advertised(member, self.members.keeps_all_deleted());
+        let mut offer = Offer { allowed, message: message?, windows: member.disclosed_windows() };
         for _ in 0..PAGES_MAX {
             if let Some(contact) = self.deliver(member, &offer).await? {
                 return Ok(Contact { compared_at: Some(began), ..contact });
@@ -198,12 +199,13 @@ impl Exchange {
     /// Records what a member accepts, before its message lets the links send.
     fn note_acceptance(&self, peer: &str, there: Allowed, windows: Vec<Window>) {
         let publishes = self.channel.publishes(peer);
-        let matters = self.members.with(peer, |member, known| {
+        let has_changed = self.members.with(peer, |_, known| {
             let publishes = publishes.unwrap_or(known.acceptance.as_ref().is_none_or(|last| last.publishes));
-            let now = Acceptance { is_general: there.version_deletes, windows: windows.into(), publishes };
-            known.acceptance.replace(now.clone()) != Some(now) && !member.windows.is_empty()
+            let (keeps_deleted, is_general) = (there.keeps_deleted, there.version_deletes);
+            let now = Acceptance { keeps_deleted, is_general, windows: windows.into(), publishes };
+            known.acceptance.replace(now.clone()) != Some(now)
         });
-        if matters == Some(true) {
+        if has_changed == Some(true) {
             self.members.acceptances.notify_one();
         }
     }
@@ -234,14 +236,15 @@ impl Exchange {
         });
         let is_connected = self.channel.is_connected(&peer);
         let windows = member.disclosed_windows();
-        Ok(Reply::Answer { allowed: advertised(&member), message, is_connected, sources: senders, windows })
+        let allowed = advertised(&member, self.members.keeps_all_deleted());
+        Ok(Reply::Answer { allowed, message, is_connected, sources: senders, windows })
     }
 }
 
-/// Returns the permissions that this site advertises to a member. A peer of any release takes `version_deletes` for all buckets, and
+/// Returns the permissions that this site advertises to a member. A peer of release 0.4.0 takes `version_deletes` for all buckets, and
 /// otherwise looks at the windows. So it is off if the window that implies it leaves out a bucket.
-fn advertised(member: &Member) -> Allowed {
-    let mut allowed = allowed(member);
+fn advertised(member: &Member, keeps_deleted: bool) -> Allowed {
+    let mut allowed = allowed(member, keeps_deleted);
     allowed.version_deletes &= member.version_deletes || !member.has_unprotected_bucket();
     allowed
 }

@@ -1,10 +1,11 @@
-//! Asks the destinations of written rules whether their buckets have a recovery window, and answers that question.
+//! Asks the destinations of written rules whether they keep what is deleted in their buckets, and answers that question.
 //!
 //! A request carries the last answer, and the peer holds it until its answer differs. A change therefore arrives at once.
 use crate::sharing::members::Members;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_rule::Resources;
-use isthmus_rule::rule_window::{Answer, Protection};
+use isthmus_rule::index::Index;
+use isthmus_rule::link_terms::{Answer, Protection};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +22,8 @@ const CALL_MAX: Duration = Duration::from_mins(1);
 /// The pause between two requests, and that after a failure.
 const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
+/// The pause while the peer's store does not answer. The links report that, and their permanent deletes wait meanwhile.
+const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(500);
 
 type Protections = BTreeMap<String, Protection>;
 
@@ -28,6 +31,9 @@ type Protections = BTreeMap<String, Protection>;
 struct Request {
     /// The buckets in question, each with the last answer.
     buckets: BTreeMap<String, Option<Protection>>,
+    /// Whether the caller reads `keeps_deleted`. One of release 0.4.0 drops it, so that its last answer would always differ.
+    #[serde(default)]
+    reads_keeps_deleted: bool,
 }
 
 pub(super) struct PeerWindows {
@@ -63,7 +69,8 @@ impl PeerWindows {
     async fn ask(&self, peer: &str, buckets: &BTreeSet<String>) -> Duration {
         let answers = &self.members.rule_windows.answers;
         let last = answers.lock().get(peer).map(|answer| answer.buckets.clone()).unwrap_or_default();
-        let request = Request { buckets: buckets.iter().map(|name| (name.clone(), last.get(name).copied())).collect() };
+        let asked = buckets.iter().map(|name| (name.clone(), last.get(name).copied())).collect();
+        let request = Request { buckets: asked, reads_keeps_deleted: true };
 
         let buckets = match self.channel.call::<_, Protections>(peer, TOPIC, &request, CALL_MAX).await {
             Ok(mut answered) => {
@@ -74,6 +81,10 @@ impl PeerWindows {
             Err(error @ CallError::Unreachable(_)) => {
                 worker::postpone(error.to_string());
                 return PAUSE;
+            }
+            Err(error @ CallError::Unavailable(_)) => {
+                worker::postpone(error.to_string());
+                return UNAVAILABLE_PAUSE;
             }
             Err(error) => {
                 worker::fail("Cannot ask a peer for its recovery windows; will retry.", error);
@@ -97,10 +108,10 @@ impl PeerWindows {
             published.mark_unchanged();
             // The grants of shared buckets are missing at first, which must not be taken for a refusal.
             if !self.members.is_loading() {
-                let now = self.protections(&caller.peer, &request);
+                let now = self.protections(&caller.peer, &request).await?;
                 let has_changed = request.buckets.iter().any(|(name, last)| last.as_ref() != now.get(name));
                 if has_changed || Instant::now() >= deadline {
-                    return self.confirm(now).await;
+                    return Ok(now);
                 }
             } else if Instant::now() >= deadline {
                 return Err(CallError::Unavailable("the peer's store has not listed its shared buckets".into()));
@@ -111,24 +122,28 @@ impl PeerWindows {
         }
     }
 
-    /// Describes the recovery windows of the requested buckets. A peer learns nothing about a bucket to which it may not write.
-    fn protections(&self, peer: &str, request: &Request) -> Protections {
+    /// Describes the requested buckets, once the store has their windows. A peer learns nothing about a bucket to which it may
+    /// not write, because it gets the answer that a new grant would have.
+    async fn protections(&self, peer: &str, request: &Request) -> Result<Protections, CallError> {
         let doc = self.published.borrow().peers.get(peer).cloned();
-        let protection = |bucket: &String| {
-            let grant = doc.as_ref()?.grant(bucket)?;
-            let class = self.members.binding(peer, bucket).and_then(|binding| binding.class);
-            let has_window = self.members.has_explicit_window(bucket, class.as_deref());
-            Some(Protection { has_window, accepts_deletes: grant.version_deletes })
-        };
-        request.buckets.keys().map(|bucket| (bucket.clone(), protection(bucket).unwrap_or_default())).collect()
-    }
+        let confirmed = self.members.confirm_windows().await;
+        confirmed.map_err(|error| CallError::Unavailable(format!("the peer's store: {error}")))?;
 
-    /// Makes sure that the store has the windows, because the answer lets the peer send permanent deletes.
-    async fn confirm(&self, protections: Protections) -> Result<Protections, CallError> {
-        if protections.values().any(|it| it.has_window) {
-            let configured = self.members.configure().await;
-            configured.map_err(|error| CallError::Unavailable(format!("the peer's store: {error}")))?;
-        }
-        Ok(protections)
+        let set =
+            Resources { peers: doc.into_iter().map(|doc| (peer.to_owned(), doc)).collect(), ..Resources::default() };
+        let index = Index::of(&set);
+        let keeps_all = request.reads_keeps_deleted && self.members.keeps_all_deleted();
+        let protection = |bucket: &str| {
+            let Some(grant) = set.peers.get(peer).and_then(|doc| index.grant(doc, bucket)) else {
+                return Protection { keeps_deleted: keeps_all.then_some(true), ..Protection::default() };
+            };
+            let class = self.members.binding(peer, bucket).and_then(|binding| binding.class);
+            Protection {
+                has_window: self.members.has_explicit_window(bucket, class.as_deref()),
+                accepts_deletes: grant.version_deletes,
+                keeps_deleted: keeps_all.then_some(grant.deletes || grant.version_deletes),
+            }
+        };
+        Ok(request.buckets.keys().map(|bucket| (bucket.clone(), protection(bucket))).collect())
     }
 }

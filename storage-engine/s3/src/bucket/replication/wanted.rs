@@ -64,7 +64,18 @@ pub(super) fn rules(configuration: &dto::ReplicationConfiguration) -> S3Result<V
     configuration.rules.iter().map(rule).collect()
 }
 
-pub(super) fn rule(rule: &dto::ReplicationRule) -> S3Result<WantedRule> {
+/// Whether a saved rule still describes a destination. Up to release 0.4.0, a rule with a `Filter` sent no delete markers unless
+/// it said so, and such a destination stays as it is until the configuration is put again.
+pub(super) fn describes(saved: &dto::ReplicationRule, to: &Destination) -> bool {
+    let Ok(mut wanted) = rule(saved) else { return false };
+    let omits_markers = saved.delete_marker_replication.as_ref().is_none_or(|it| it.status.is_none());
+    if omits_markers && saved.filter.is_some() {
+        wanted.sends_delete_markers = to.sends_delete_markers;
+    }
+    wanted.is_met_by(to)
+}
+
+fn rule(rule: &dto::ReplicationRule) -> S3Result<WantedRule> {
     check_supported(rule)?;
     let arn = &rule.destination.bucket;
     let name = arn.strip_prefix("arn:aws:s3:::").ok_or_else(|| {
@@ -78,14 +89,16 @@ pub(super) fn rule(rule: &dto::ReplicationRule) -> S3Result<WantedRule> {
     let markers = rule.delete_marker_replication.as_ref().and_then(|it| it.status.as_ref());
     let modified = rule.source_selection_criteria.as_ref().and_then(|it| it.replica_modifications.as_ref());
     let existing = rule.existing_object_replication.as_ref();
+    let filter = filter(rule)?;
+    // Deletes are replicated by default, unless the rule filters by tags, which delete markers do not have.
+    let sends_delete_markers = markers.map_or(Ok(filter.tags.is_empty()), |status| is_enabled(status.as_str()))?;
     let wanted = WantedRule {
         peer: peer.map(str::to_owned),
         bucket: bucket.to_owned(),
-        filter: filter(rule)?,
+        filter,
         priority: priority.ok_or_else(|| s3_error!(InvalidArgument, "Priority must be from 0 to {PRIORITY_MAX}."))?,
         is_suspended: !is_enabled(rule.status.as_str())?,
-        // As in S3, a rule in the older form, without a Filter, replicates delete markers.
-        sends_delete_markers: markers.map_or(Ok(rule.filter.is_none()), |status| is_enabled(status.as_str()))?,
+        sends_delete_markers,
         sends_existing: existing.map_or(Ok(false), |it| is_enabled(it.status.as_str()))?,
         objective_minutes: objective_minutes(&rule.destination)?,
         skips_replica_changes: !modified.map_or(Ok(true), |it| is_enabled(it.status.as_str()))?,

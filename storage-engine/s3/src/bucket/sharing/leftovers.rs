@@ -1,8 +1,10 @@
 //! Empties a bucket that a peer has deleted, if a recovery window makes that safe.
 //!
 //! The peer's links ended with its bucket, so its last permanent deletes never arrive. This store therefore lists what it
-//! still has, and the peer answers with its tombstones, which are merged like any replica. What remains is locked, or was
-//! never seen by the peer. Each message carries one page, outside the rounds, so other buckets do not wait for a large one.
+//! still has, and the peer answers with its tombstones, which are merged like any replica. What remains is locked, was
+//! never seen by the peer, or was deleted there before the upgrade.
+//!
+//! Each message carries one page, outside the rounds, so other buckets do not wait for a large one.
 use super::rounds::{AT_ONCE, Rounds};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::future::try_join_all;
@@ -112,10 +114,19 @@ async fn apply(
 ) -> Result<Option<ListMarker>, Error> {
     let decoded = purges.iter().filter_map(|text| Version::from_bytes(&BASE64_STANDARD.decode(text).ok()?).ok());
     let tombstones: &HashMap<_, _> = &decoded.map(|it| ((it.key.clone(), it.id), it)).collect();
+
+    // A bucket that had no window before the upgrade got no permanent deletes then, and must not fetch them now.
+    let held = objects.buckets.stored_name(bucket).await?.held.filter(|held| held.bucket.has_soft_limit);
+    let upgraded_at = held.and_then(|held| Some(held.sharing.as_ref()?.recovery?.began()));
+    let is_earlier = move |purge: &Stamp| !purge.removes_marker() && upgraded_at.is_some_and(|at| purge.hlc < at);
+
     let remove = |mut version: Version| async move {
         if let Some(tombstone) = tombstones.get(&(version.key.clone(), source_id(&version))) {
             // A bucket that a lost site deleted during a forced failover stays, as a conflict.
             if tombstone.purges.iter().any(|(_, purge)| objects.coordinator.site_roles.may_be_late(bucket, purge)) {
+                return Ok(());
+            }
+            if tombstone.purges.iter().all(|(_, purge)| is_earlier(purge)) {
                 return Ok(());
             }
             version.purges = tombstone.purges.clone();

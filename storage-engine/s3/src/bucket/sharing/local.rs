@@ -49,9 +49,9 @@ impl Local {
         Ok(Arc::new(Local { name: name.into(), stored, notice, reports_to, seen }))
     }
 
-    /// Whether the bucket has an explicit recovery window, and so takes the permanent deletes of its peers.
+    /// Whether the bucket has a recovery window, and so takes the permanent deletes of its peers.
     pub fn is_recoverable(&self) -> bool {
-        self.sharing().is_some_and(Sharing::has_explicit_window)
+        self.sharing().is_some_and(|sharing| sharing.recovery.is_some())
     }
 
     /// Returns the restrictions that the bucket has from other sites.

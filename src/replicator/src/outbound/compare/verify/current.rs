@@ -79,6 +79,7 @@ impl Comparison {
             filter: scope.filter.clone(),
             delete_markers: scope.delete_markers,
             version_deletes: scope.version_deletes,
+            deletes_since: self.settings.deletes_since,
             relays: scope.forward_all,
             since: report.copies_since,
             is_held: false,

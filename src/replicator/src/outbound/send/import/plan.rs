@@ -18,6 +18,8 @@ pub(super) struct Policy {
     pub restores: bool,
     pub delete_markers: bool,
     pub version_deletes: bool,
+    /// The permanent deletes of data that the catalog noticed before this time are not followed, in Unix milliseconds.
+    pub deletes_since: u64,
     pub tags: bool,
     pub locks: bool,
 }
@@ -192,6 +194,10 @@ impl Policy {
         }
         if !self.deletes(held) {
             return Step::Excluded;
+        }
+        let is_earlier = tombstone.and_then(Version::purged).is_some_and(|it| it.hlc.millis() < self.deletes_since);
+        if is_earlier && !held.is_delete_marker() {
+            return Step::Stuck("it was deleted at the source before the upgrade; verify with --repair --existing");
         }
         let stamp = self.stamp(held, now_millis).removing(held);
         let mut seen = held.guards();

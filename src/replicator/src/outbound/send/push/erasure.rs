@@ -27,7 +27,7 @@ pub(crate) fn removes_marker(version: &Version) -> bool {
 
 /// Returns how much longer a change waits before it is sent, if at all.
 pub(crate) fn delay(settings: &Settings, version: &Version, now: u64) -> Option<Duration> {
-    let removal = version.purged().filter(|purge| purge.removes_marker() && !settings.version_deletes)?;
+    let removal = version.purged().filter(|purge| purge.removes_marker() && !settings.sends_deletes())?;
     REMOVAL_DELAY_MILLIS.checked_sub(now.abs_diff(removal.hlc.millis())).map(Duration::from_millis)
 }
 
@@ -42,8 +42,8 @@ enum Cause {
 
 impl Cause {
     fn of(settings: &Settings, version: &Version) -> Option<Cause> {
-        if version.purged().is_some() {
-            let is_withheld = !settings.version_deletes && !version.is_by_lifecycle();
+        if let Some(purge) = version.purged() {
+            let is_withheld = !settings.sends_deletes_of(purge.hlc.millis()) && !version.is_by_lifecycle();
             return is_withheld.then(|| Cause::Delete(version.max_hlc()));
         }
         let substitute = Hiding::of(version).filter(|it| settings.forward_all && !it.is_expiry())?;
@@ -111,7 +111,9 @@ impl Route {
         } else {
             return Ok(None);
         };
-        objects.retain(|it| !settings.version_deletes || it.is_live() || it.is_by_lifecycle());
+        let is_delete_sent =
+            |it: &Version| it.purged().is_some_and(|purge| settings.sends_deletes_of(purge.hlc.millis()));
+        objects.retain(|it| !is_delete_sent(it) || it.is_by_lifecycle());
         Ok((!objects.is_empty()).then(|| (hiding, objects.into_iter().take(ASKED_MAX).cloned().collect())))
     }
 

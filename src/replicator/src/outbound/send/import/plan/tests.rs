@@ -14,6 +14,7 @@ fn policy(is_mirror: bool) -> Policy {
         restores: false,
         delete_markers: true,
         version_deletes: true,
+        deletes_since: 0,
         tags: true,
         locks: true,
     }
