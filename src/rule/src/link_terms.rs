@@ -190,9 +190,10 @@ pub fn apply(set: &mut Resources, site: &str, windows: &Windows, known: &Knowled
 
 /// Decides the terms of one link. `chosen_order` is the site's choice for the bucket.
 fn decide(rule: &Rule, chosen_order: Option<bool>, is_bundled: bool, there: Abilities) -> Terms {
-    // An external store does not reveal the order of its writes, and a large object would make the synchronous writes
-    // behind it time out.
-    let suits_order = is_bundled && there.publishes && rule.synchronous.is_none();
+    // An external store does not reveal the order of its writes, a large object would make the synchronous writes behind
+    // it time out, and the first delete marker that a grant refuses would stop the whole bucket.
+    let refuses_markers = rule.replicate.delete_markers && there.state == WindowState::DeletesNotGranted;
+    let suits_order = is_bundled && there.publishes && rule.synchronous.is_none() && !refuses_markers;
     let is_ordered = !rule.is_per_key && !rule.is_import() && chosen_order.unwrap_or(suits_order);
 
     let may_undo = matches!(there.state, WindowState::Recoverable | WindowState::Unknown);

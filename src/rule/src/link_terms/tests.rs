@@ -62,7 +62,7 @@ fn permanent_deletes_go_only_where_they_can_be_undone() {
     for (answer, expected, state) in [
         (answer(CURRENT), (true, true), Recoverable),
         (answer(CURRENT).map(|it| Answer { publishes: false, ..it }), (false, true), Recoverable),
-        (answer(Protection { keeps_deleted: Some(false), ..CURRENT }), (true, false), DeletesNotGranted),
+        (answer(Protection { keeps_deleted: Some(false), ..CURRENT }), (false, false), DeletesNotGranted),
         (None, (true, true), Unknown),
         (earlier(true, true), (true, true), Recoverable),
         (earlier(false, true), (true, false), NoWindowAtPeer),
