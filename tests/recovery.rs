@@ -7,5 +7,6 @@ pub mod from_peers;
 pub mod restore;
 pub mod space;
 pub mod views;
+pub mod ways_in;
 pub mod who_deleted;
 pub mod window;

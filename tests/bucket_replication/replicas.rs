@@ -142,16 +142,7 @@ async fn objects_that_both_sites_had_before_versioning_survive_and_are_listed_as
     }
 
     // A client resolves the conflict by deleting the newer content at the site that did not write it.
-    let restart_with = async |from, to| {
-        fra.kill().await;
-        rewrite(&fra.dir.join("rules/rule.yaml"), from, to);
-        fra.start().await;
-    };
-    restart_with("versionDeletes: Enabled", "versionDeletes: Disabled").await;
     fra.s3().purge("newer-at-ams", "null").await.expect("delete the null version");
-    fleet.drained(TIMEOUT).await;
-    assert_eq!((contents(&ams, "newer-at-ams").await.len(), verified_as(&fra, "withheld", 0).await), (2, 1));
-    restart_with("versionDeletes: Disabled", "versionDeletes: Enabled").await;
     fleet.drained(TIMEOUT).await;
     for site in [&fra, &ams] {
         assert_eq!(contents(site, "newer-at-ams").await, ["older"]);
@@ -222,7 +213,7 @@ async fn the_receiving_buckets_defaults_protect_replicas_by_every_path_and_the_s
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn removing_a_delete_marker_replicates_and_permanent_deletes_of_data_are_counted_as_excluded() {
+async fn permanent_deletes_of_markers_and_data_replicate_although_version_deletes_are_disabled() {
     let fleet = Fleet::write(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     for (site, peer) in [(fra, ams), (ams, fra)] {
@@ -251,15 +242,9 @@ async fn removing_a_delete_marker_replicates_and_permanent_deletes_of_data_are_c
     for (site, (key, _)) in [fra, ams].into_iter().flat_map(|site| markers.iter().map(move |marker| (site, marker))) {
         assert!(head(site, key).await.is_some(), "{key} at {}", site.name);
     }
-    assert_eq!((versions(fra, "unwanted").await.len(), versions(ams, "unwanted").await.len()), (0, 2));
-    let said = ended(&fra.cli(&["rule", "verify", BUCKET]).await, 0);
-    assert!(
-        said.starts_with("WITHHELD") && said.contains("2 versions differ because the rule excludes them"),
-        "{said}"
-    );
-    ams.s3().purge("unwanted", &unwanted[0]).await.expect("delete it there too");
-    fra.s3().put("unwanted", "wanted".into()).await.expect("a version");
-    assert_eq!(verified(fra).await, 1, "what is deleted at both sites does not differ");
+    for site in [fra, ams] {
+        assert_eq!((versions(site, "unwanted").await.len(), verified(site).await), (0, 0), "at {}", site.name);
+    }
     fleet.no_alarm();
 }
 

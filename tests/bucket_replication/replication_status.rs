@@ -83,7 +83,7 @@ async fn a_version_is_completed_only_while_every_peer_has_its_present_state() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "release: long retry intervals"]
-async fn a_refused_version_fails_alone_and_one_that_is_never_sent_has_no_status() {
+async fn a_refused_version_fails_alone_once_skipped_and_one_that_is_never_sent_has_no_status() {
     let fleet = sending_to(&["ams"]).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     ams.stop().await;
@@ -93,6 +93,8 @@ async fn a_refused_version_fails_alone_and_one_that_is_never_sent_has_no_status(
     put(fra, "a/open/later").await;
     put(fra, "old").await;
     until_status(fra, "a/refused", "FAILED").await;
+    assert_eq!(status(fra, "a/open/later").await, "PENDING");
+    fra.run("rule skip orders", 0).await;
     until_status(fra, "a/open/later", "COMPLETED").await;
 
     let spec = "destinations: [{peer: ams}], replicate: {existingObjects: Disabled}";

@@ -225,7 +225,7 @@ async fn killed_in_the_middle_it_sends_the_rest_and_nothing_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rule_without_tags_and_permanent_deletes_still_removes_delete_markers_there() {
+async fn a_rule_without_options_for_deletes_removes_markers_there_and_hides_data() {
     let pair = Pair::start("AWS").await;
     pair.fra.kill().await;
     pair.fra.rule(Rule { more: "  replicate: {tags: Disabled}\n", ..TO_AMS });
@@ -240,7 +240,8 @@ async fn a_rule_without_tags_and_permanent_deletes_still_removes_delete_markers_
     purge(&pair.here, "orders", "b", &unwanted).await;
     pair.fra.drained("to-ams").await;
     let there = read(&pair.there, "orders").await;
-    assert_eq!((there["a"].markers, there["a"].objects[0].tags.len(), there["b"].objects.len()), (0, 0, 1));
+    assert_eq!((there["a"].markers, there["a"].objects[0].tags.len()), (0, 0));
+    assert_eq!((there["b"].is_deleted, there["b"].objects.len()), (true, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -94,10 +94,16 @@ async fn a_switch_can_skip_a_deleted_bucket_and_a_standby_can_remove_it() {
     let [fra, ams] = sites.first();
     prepare(fra, ams, "").await;
     fra.create_bucket("tmp").await;
-    let version = fra.put("tmp", "key").await;
-    ams.until_has("tmp", "key").await;
+    ams.until_bucket("tmp", true).await;
     sites.switch(fra, "fra").await;
     until_role(ams, "standby").await;
+
+    // An object that fra never gets keeps the bucket at the standby.
+    ams.until_succeeds("rule suspend site:tmp:fra").await;
+    ams.until_status("the link is suspended", |it| it.links.iter().any(|link| link.state == "suspended")).await;
+    let repair = ams.s3.put_object().bucket("tmp").key("key").customize();
+    let repair = repair.mutate_request(|it| _ = it.headers_mut().insert("x-standby-repair", "true"));
+    let version = repair.send().await.unwrap().version_id;
 
     let subscribe = once(ams).put_bucket_notification_configuration().bucket(BUCKET);
     subscribe.notification_configuration(NotificationConfiguration::builder().build()).send().await.unwrap();
@@ -107,8 +113,6 @@ async fn a_switch_can_skip_a_deleted_bucket_and_a_standby_can_remove_it() {
     let erase =
         |site: &Site| once(site).delete_object().bucket("tmp").key("key").set_version_id(version.clone()).send();
     assert!(erase(ams).await.is_err(), "the bucket is still replicated");
-    erase(fra).await.unwrap();
-    assert_contains(&fra.run("failover switch ams --strict", 64).await, &["1 object differs"]);
     fra.s3.delete_bucket().bucket("tmp").send().await.unwrap();
     fra.until_status("the link of tmp has stopped", |it| {
         !it.links.iter().any(|it| it.bucket == "tmp" && it.is_running())

@@ -233,11 +233,9 @@ async fn changes_that_wait_for_an_operator_hold_the_figure_back_but_not_the_clie
         until_health(ams, "write", "OK").await;
         assert!(received(ams).await.is_some_and(|until| until <= changed_at), "{cause}");
     };
-    // The grant at ams does not allow permanent deletes.
-    set_rule(fra, ams, json!({"replicate": {"versionDeletes": "Enabled"}})).await;
-    let version = fra.put(BUCKET, "purged").await;
-    until_received(ams).await;
-    fra.s3.delete_object().bucket(BUCKET).key("purged").set_version_id(version).send().await.unwrap();
+    ams.edit("rules/peer-fra.yaml", "inbound: []", &format!("inbound: [{{bucket: {BUCKET}, deletes: Disabled}}]"));
+    ams.until_prints("status", &["no deletes"]).await;
+    fra.s3.delete_object().bucket(BUCKET).key("first").send().await.unwrap();
     is_held_by("has parked versions").await;
 }
 

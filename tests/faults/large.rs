@@ -77,6 +77,8 @@ async fn a_large_object_goes_on_where_a_cut_and_kills_of_both_ends_stopped_it() 
     let size = MIB * std::env::var("LARGE_MIB").map_or(SIZE_MIB, |n| n.parse().expect("LARGE_MIB is a number"));
     let fleet = Fleet::start(&["ams", "fra"], 4).await;
     let (ams, fra, line) = (&fleet.sites[0], &fleet.sites[1], &fleet.proxies[0]);
+    ams.edit("rules/rule.yaml", "  mode:", "  ordering: PerKey\n  mode:");
+    ams.until_prints("status", &["unordered"]).await;
     fleet.drained(TIMEOUT).await;
     let count = (size as usize).div_ceil(PART_BYTES);
     let mut parts: Vec<Bytes> = (0..count).map(part).collect();
@@ -96,7 +98,7 @@ async fn a_large_object_goes_on_where_a_cut_and_kills_of_both_ends_stopped_it() 
     };
     let is_there = async || fra.s3().is_listed("large", &id).await;
 
-    // Small versions overtake it.
+    // Without commit order, small versions overtake it.
     carried(before, 16 * MIB).await;
     for number in 0..SMALL {
         ams.s3().put(&format!("small-{number}"), Bytes::from_static(b"small")).await.expect("an acked put");

@@ -151,6 +151,7 @@ async fn a_separate_store_is_restored_through_its_replicator_and_never_sends_a_l
     .await;
 
     let later = put(fra, &s3, "kept/later", "later".into()).await;
+    ended(&fra.cli(&["rule", "skip", BUCKET, "--key", "kept/unsent"]).await, 0);
     until("the link continues", ams, async || has(&ams.s3(), BUCKET, "kept/later", &later, b"later").await).await;
     assert!(!ams.s3().ids(BUCKET, "").await.contains(&unsent));
 }

@@ -128,12 +128,14 @@ async fn a_job_waits_for_a_peer_that_is_unavailable() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_rule_is_consistent_only_with_commit_order() {
+async fn a_rule_is_consistent_unless_it_gives_up_commit_order() {
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     let (api, _) = watch_api_server(fra, json!({})).await;
     tokio::join!(fra.start(), ams.start());
-    for (ordering, reason, status) in [("CommitOrder", "Consistent", "True"), ("None", "Unordered", "False")] {
+    for (ordering, reason, status) in
+        [("None", "Consistent", "True"), ("PerKey", "Unordered", "False"), ("CommitOrder", "Consistent", "True")]
+    {
         api.put("ReplicationRule", BUCKET, merged(specs::rule(BUCKET, "ams"), json!({"ordering": ordering})));
         assert_eq!(until_reason(fra, &api, ("ReplicationRule", BUCKET), "Consistent", reason).await["status"], status);
     }
@@ -141,13 +143,12 @@ async fn a_rule_is_consistent_only_with_commit_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn the_status_of_a_rule_says_whether_its_peer_has_a_recovery_window_too() {
+async fn the_status_of_a_rule_says_whether_its_peer_takes_permanent_deletes() {
     const RULE: (&str, &str) = ("ReplicationRule", BUCKET);
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     let (api, _) = watch_api_server(fra, json!({})).await;
-    let grant =
-        |deletes: &str| json!({"spec": {"replicator": {"inbound": [{"bucket": BUCKET, "versionDeletes": deletes}]}}});
+    let grant = |deletes: &str| json!({"spec": {"replicator": {"inbound": [{"bucket": BUCKET, "deletes": deletes}]}}});
     patch(ams, "rules/peer-fra.yaml", grant("Disabled"));
     tokio::join!(fra.start(), ams.start());
     let expect = async |reason, status| {
@@ -155,14 +156,13 @@ async fn the_status_of_a_rule_says_whether_its_peer_has_a_recovery_window_too() 
     };
 
     api.put(RULE.0, BUCKET, merged(specs::rule(BUCKET, "ams"), json!({"recoveryWindow": "30d"})));
-    expect("NoWindowAtPeer", "False").await;
-    until_reason(fra, &api, RULE, "Consistent", "Consistent").await;
+    expect("DeletesNotGranted", "False").await;
+    until_reason(fra, &api, RULE, "Consistent", "Unordered").await;
     until_reason(fra, &api, RULE, "Ready", "Replicating").await;
 
-    ams.write_resource("SiteReplication", "recovery", json!({"siteRef": {"name": "ams"}, "recoveryWindow": "7d"}));
-    expect("DeletesNotGranted", "False").await;
     patch(ams, "rules/peer-fra.yaml", grant("Enabled"));
     expect("Recoverable", "True").await;
+    until_reason(fra, &api, RULE, "Consistent", "Consistent").await;
 }
 
 /// Waits until a condition of a resource has this reason, and returns the condition.

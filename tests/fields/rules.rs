@@ -14,7 +14,7 @@ use storage_core::clock::{Clock, SystemClock};
 use tokio::time::Instant;
 
 /// What the peer holds with the default rule and grant, after the writes of [`write_and_delete`].
-const DEFAULT: &str = "a/deleted a/purged b/tagged marker:a/deleted";
+const DEFAULT: &str = "a/deleted b/tagged marker:a/deleted";
 
 /// One bucket with a rule and a grant of its own.
 struct Case {
@@ -28,7 +28,9 @@ struct Case {
 fn cases() -> Vec<Case> {
     let of_rule = |bucket, rule, expected| Case { bucket, rule, grant: json!({}), expected };
     let of_grant = |bucket, grant, expected| Case { bucket, rule: json!({}), grant, expected };
-    let (no_markers, purges) = (json!({"deleteMarkers": "Disabled"}), json!({"versionDeletes": "Enabled"}));
+    // Without commit order, the peer is offered every version, and not only those up to the first that it refuses.
+    let unordered = |case: Case| Case { rule: json!({"ordering": "PerKey"}), ..case };
+    let (no_markers, obsolete) = (json!({"deleteMarkers": "Disabled"}), json!({"versionDeletes": "Disabled"}));
     vec![
         of_rule("default", json!({}), DEFAULT),
         of_rule("prefix", json!({"filter": {"prefix": "b/"}}), "b/tagged"),
@@ -40,17 +42,10 @@ fn cases() -> Vec<Case> {
         of_rule("suspended-destination", json!({"destinations": [{"peer": "ams", "suspend": true}]}), ""),
         of_rule("locked", json!({}), ""),
         of_rule("locked-but-not-replicated", json!({"replicate": {"objectLock": "Disabled"}}), DEFAULT),
-        of_rule("purges-not-granted", json!({"replicate": purges}), DEFAULT),
-        of_grant("purges-not-sent", purges.clone(), DEFAULT),
-        Case {
-            bucket: "purges",
-            rule: json!({"replicate": purges}),
-            grant: purges,
-            expected: "a/deleted b/tagged marker:a/deleted",
-        },
-        of_grant("granted-prefix", json!({"prefix": "b/"}), "b/tagged"),
+        Case { bucket: "obsolete", rule: json!({"replicate": obsolete}), grant: obsolete, expected: DEFAULT },
+        unordered(of_grant("granted-prefix", json!({"prefix": "b/"}), "b/tagged")),
         of_grant("markers-not-granted", json!({"deletes": "Disabled"}), "a/deleted a/purged b/tagged"),
-        of_grant("other-origin", json!({"origins": ["waw"]}), ""),
+        unordered(of_grant("other-origin", json!({"origins": ["waw"]}), "")),
     ]
 }
 

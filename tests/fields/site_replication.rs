@@ -30,9 +30,9 @@ async fn a_site_replication_is_optional_and_is_ready_only_while_it_works() {
     replicate(fra, "--with ams --history-window none --no-wait", 0).await;
     until_reason(fra, &api, GROUP, "HistoryBounded", "NoHistoryWindow").await;
     until_reason(fra, &api, GROUP, "Ready", "Replicating").await;
-    until_reason(fra, &api, GROUP, "Consistent", "Unordered").await;
-    replicate(fra, "--ordering commit-order", 0).await;
     until_reason(fra, &api, GROUP, "Consistent", "Consistent").await;
+    replicate(fra, "--ordering none", 0).await;
+    until_reason(fra, &api, GROUP, "Consistent", "Unordered").await;
 
     api.put(GROUP.0, "twice", json!({"siteRef": {"name": "fra"}, "peers": [{"name": "ams"}]}));
     until_reason(fra, &api, (GROUP.0, "twice"), "Ready", "PeerInUse").await;

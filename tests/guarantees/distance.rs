@@ -63,7 +63,7 @@ async fn a_link_can_be_measured_and_a_configured_limit_holds_and_is_named() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_new_write_overtakes_the_existing_objects_of_a_new_rule() {
+async fn a_new_write_overtakes_the_existing_objects_of_a_new_rule_without_order() {
     let sites = Sites::write(&[Layout::OneProcess; 2], json!({})).await;
     let [fra, ams] = sites.pair();
     std::fs::remove_file(fra.dir.join(format!("rules/ReplicationRule-{BUCKET}.yaml"))).unwrap();
@@ -72,7 +72,7 @@ async fn a_new_write_overtakes_the_existing_objects_of_a_new_rule() {
     for number in 0..60 {
         fra.orders().write_object(&format!("old/{number}"), &content("old", 20_000)).await;
     }
-    sites.set_options(fra, &json!({"destinations": [{"peer": "ams", "bandwidthLimit": "20Ki"}]}));
+    sites.set_options(fra, &json!({"ordering": "PerKey", "destinations": [{"peer": "ams", "bandwidthLimit": "20Ki"}]}));
     ams.until("the backfill has begun", async || !ams.orders().keys("old/").await.is_empty()).await;
     fra.orders().write_object("new", &content("new", 100)).await;
     ams.until("the new object is there", async || !ams.orders().keys("new").await.is_empty()).await;

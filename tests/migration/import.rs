@@ -11,7 +11,7 @@ use crate::harness::servers::{
 use aws_sdk_s3::Client;
 use aws_sdk_s3::primitives::DateTime;
 use aws_sdk_s3::types::{ObjectLockLegalHold, ObjectLockLegalHoldStatus as Hold, ObjectLockMode, ServerSideEncryption};
-use fixture::{Fixture, LOCAL, SCANS, VERSION_DELETES, downloads, write};
+use fixture::{Fixture, LOCAL, SCANS, downloads, write};
 
 /// Writes one of everything, imports it, and changes it.
 async fn history(server: &Endpoint, changes: &str) -> (Fixture, Proxy) {
@@ -25,7 +25,7 @@ async fn history(server: &Endpoint, changes: &str) -> (Fixture, Proxy) {
     put(source, bucket, "deleted", "old").await;
     let marker = delete(source, bucket, "deleted").await;
     fixture.peer(&proxy.endpoint, changes);
-    fixture.rule(VERSION_DELETES);
+    fixture.rule("");
     fixture.assert_same().await;
 
     purge(source, bucket, "report", &first).await;
@@ -84,7 +84,7 @@ async fn null_versions_are_overwritten_and_deleted_without_a_trace() {
         request.server_side_encryption(ServerSideEncryption::Aes256).send().await.unwrap();
     }
     fixture.peer(&minio.endpoint, "{}");
-    fixture.rule(VERSION_DELETES);
+    fixture.rule("");
     let change = async || {
         for text in [Some("one"), Some("two"), None, Some("one"), None] {
             write(source, bucket, "k", text).await;
@@ -120,7 +120,7 @@ async fn locks_arrive_and_a_local_bucket_without_them_is_refused() {
     let request = request.object_lock_mode(ObjectLockMode::Governance).object_lock_legal_hold_status(Hold::On);
     let id = request.object_lock_retain_until_date(DateTime::from_secs(4_000_000_000)).send().await.unwrap().version_id;
     fixture.peer(&minio.endpoint, "{}");
-    fixture.rule(VERSION_DELETES);
+    fixture.rule("");
     fixture.condition("ObjectLockMismatch").await;
     local.delete_bucket().bucket(LOCAL).send().await.unwrap();
     local.create_bucket().bucket(LOCAL).object_lock_enabled_for_bucket(true).send().await.unwrap();
@@ -154,7 +154,7 @@ async fn imported_versions_replicate_onward_like_local_writes() {
     let resources = format!(
         "{api}\nkind: Peer\nmetadata: {{name: old}}\nspec: {{type: S3, s3: {{endpoint: '{}'}}}}\n---\n\
          {api}\nkind: ReplicationRule\nmetadata: {{name: import}}\nspec: {{siteRef: {{name: ams}}, bucket: {bucket}, \
-         source: {{peer: old, bucket: old}}, filter: {{prefix: in/}}, {VERSION_DELETES}}}\n",
+         source: {{peer: old, bucket: old}}, filter: {{prefix: in/}}}}\n",
         minio.endpoint.url
     );
     pair.ams.write("rules/import.yaml", &resources);

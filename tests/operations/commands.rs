@@ -77,11 +77,7 @@ async fn a_refused_version_is_parked_with_its_reason_and_goes_when_told() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     ams.edit("rules/peer-fra.yaml", "bucket: orders,", "bucket: orders, prefix: public/,");
-    until("the grant is smaller", async || {
-        put(fra, "probe").await;
-        json(fra, &["rule", "backlog", "--failed"]).await.as_array().is_some_and(|rows| !rows.is_empty())
-    })
-    .await;
+    ams.until_prints("status", &["orders/public/"]).await;
     let id = put(fra, "a").await;
     let parked = async |key: &str| {
         let rows = json(fra, &["rule", "backlog", "--parked"]).await;

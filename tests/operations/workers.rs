@@ -37,6 +37,7 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
             && is(site, "bucket-check/orders/ams", WorkerState::Idle).await
             && is(site, "consumer-cleanup", WorkerState::Done).await
             && is(site, "received/ams", WorkerState::Idle).await
+            && worker(site, "rule-windows/ams").await.is_some()
     })
     .await;
     let (code, report) = workers(site).await.expect("the site answers");
@@ -53,8 +54,8 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
         "bucket-check/orders/ams catch-up-check \
          certificate/peer-listener certificate/peer/ams changed-buckets consumer-cleanup destinations \
          drill-cleanup drill-deadlines health/consumers health/journal health/store jobs journal-reload lag-history \
-         lifecycle-sources link-leases link-planner lost-versions migrations peer-users received/ams resources restores resync stale-chunks store-users \
-         suspensions unsent-versions verify/orders/ams"
+         lifecycle-sources link-leases link-planner lost-versions migrations peer-users received/ams resources restores \
+         resync rule-windows/ams stale-chunks store-users suspensions unsent-versions verify/orders/ams"
     );
 
     // A directory cannot be read as a file, and its name gets into the error.

@@ -20,7 +20,7 @@ async fn write_and_purge(site: &Site, peer: &Site, bucket: &str, key: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn the_window_of_a_rule_gives_order_deletes_and_undo_and_outlives_its_peer() {
+async fn the_window_of_a_rule_sets_the_length_at_its_site_and_outlives_its_peer() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();
     fra.create_bucket("photos").await;
@@ -29,18 +29,15 @@ async fn the_window_of_a_rule_gives_order_deletes_and_undo_and_outlives_its_peer
         site.edit(&format!("rules/photos-to-{peer}.yaml"), "spec:\n", &format!("spec:\n  recoveryWindow: {days}\n"));
     };
 
-    // The delete is neither sent nor parked while the peer could not undo it.
     add_window(fra, "ams", "7d");
-    fra.until_degraded("run at ams: isthmus replicate photos --recovery-window 7d").await;
+    until_kept(fra, "photos", (Some(7), 0)).await;
     write_and_purge(fra, ams, "photos", "early").await;
     fra.put("photos", "later").await;
-    until_keys(ams, "photos", &["early", "later"]).await;
-    fra.until_prints("status", &["photos at ams: consistent", "WINDOW  photos: ams has no recovery window"]).await;
+    until_keys(ams, "photos", &["later"]).await;
+    fra.until_prints("status", &["HEALTHY", "photos at ams: consistent"]).await;
 
     add_window(ams, "fra", "9d");
-    until_keys(ams, "photos", &["later"]).await;
-    fra.until_succeeds("status").await;
-    assert_says(&ams.run("bucket show photos", 0).await, &["9 days", "ReplicationRule photos-to-fra"]);
+    ams.until_prints("bucket show photos", &["9 days", "ReplicationRule photos-to-fra"]).await;
 
     fra.restart().await;
     ams.purge("photos").await;

@@ -110,7 +110,7 @@ async fn a_wiped_site_gets_its_own_objects_after_a_client_has_written_first() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn an_erased_object_stays_deleted_at_a_member_and_its_archive_and_a_withheld_delete_is_reported() {
+async fn an_erased_object_stays_deleted_at_a_member_and_its_archive() {
     let sites = Sites::start(3).await;
     let [fra, ams, vault] = sites.first();
     fra.create_bucket("data").await;
@@ -140,15 +140,10 @@ async fn an_erased_object_stays_deleted_at_a_member_and_its_archive_and_a_withhe
     }
     delete(fra, "slowly", slowly.0).await;
     tokio::join!(until_keys(ams, &["restored"]), until_keys(vault, &["restored"]));
-    vault
-        .s3
-        .get_object()
-        .bucket("data")
-        .key(keys[0])
-        .set_version_id(data_first.0)
-        .send()
-        .await
-        .expect("the data is kept");
+    let by_id = vault.s3.head_object().bucket("data").key(keys[0]).set_version_id(data_first.0);
+    wait::until("the archive hides the version", async || by_id.clone().send().await.is_err()).await;
+    vault.until_prints("bucket show data", &["no time limit", "deleted version"]).await;
+    fra.until_succeeds("rule backlog").await;
     assert_contains(&fra.run("rule verify site:data:ams --strict", 0).await, &["EQUAL"]);
     fra.until_succeeds("failover plan ams --strict").await;
 
@@ -158,18 +153,6 @@ async fn an_erased_object_stays_deleted_at_a_member_and_its_archive_and_a_withhe
     assert_contains(&ams.run("failover plan waw", 1).await, &["DIFFERENT  in bucket data, 1 object differs"]);
     run_remedy(ams, &found).await;
     until_keys(vault, &["restored"]).await;
-
-    let bad = fra.put("data", "bad").await;
-    ams.until_has("data", "bad").await;
-    delete(fra, "bad", bad).await;
-    for (site, command) in
-        [(fra, "rule verify site:data:ams"), (ams, "failover plan fra"), (fra, "replicate --all --with ams")]
-    {
-        let output = site.until_succeeds(command).await;
-        let why = "1 object differs because rule site:data:ams does not replicate permanent deletes from fra to ams";
-        assert_contains(output.lines().next().unwrap(), &["WITHHELD", why]);
-        assert!(!site.run(&format!("{command} --strict"), 1).await.contains("READY"));
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

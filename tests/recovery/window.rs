@@ -16,7 +16,7 @@ pub async fn with_windows(count: usize) -> Sites {
     sites
 }
 
-async fn force_remove(site: &Site, bucket: &str) {
+pub async fn force_remove(site: &Site, bucket: &str) {
     site.purge(bucket).await;
     site.s3.delete_bucket().bucket(bucket).send().await.expect(bucket);
 }
@@ -204,7 +204,7 @@ async fn only_unseen_writes_and_locks_keep_a_deleted_bucket() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn the_printed_command_gives_the_peer_the_window_and_no_peer_ends_it() {
+async fn each_site_sets_its_own_window_and_no_peer_ends_it() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();
     fra.create_bucket("media").await;
@@ -215,15 +215,11 @@ async fn the_printed_command_gives_the_peer_the_window_and_no_peer_ends_it() {
     let adopt = "replicate --all --recovery-window 9d";
     fra.until_succeeds("status").await;
     fra.run(adopt, 0).await;
-    fra.until_degraded(&format!("run at ams: isthmus {adopt}")).await;
 
-    // The delete is neither sent nor parked while the peer could not undo it.
     fra.purge("media").await;
     fra.put("media", "later").await;
-    until_keys(ams, "media", &["early", "later"]).await;
-    fra.until_succeeds("rule backlog").await;
-    assert_says(&ams.run(adopt, 0).await, &["for 9d", "after 90d"]);
     until_keys(ams, "media", &["later"]).await;
+    assert_says(&ams.run(adopt, 0).await, &["for 9d", "after 90d"]);
     fra.until_succeeds("status").await;
 
     fra.run("replicate --all --stop", 0).await;

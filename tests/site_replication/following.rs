@@ -61,12 +61,16 @@ async fn nothing_flows_until_both_sites_agree_and_then_the_rule_commands_work() 
     sites.heal();
     ams.until_has("again", "first").await;
 
-    // No link sends a site its own versions, yet they return with a bucket that the peer has kept.
+    // Only what the deleting site has never seen returns with a bucket that the peer has kept.
+    sites.partition(fra, ams);
+    ams.put("again", "unseen").await;
     fra.purge("again").await;
     fra.s3.delete_bucket().bucket("again").send().await.unwrap();
-    ams.until_member("fra", |it| it.conflicts.len() == 1).await;
+    sites.heal();
+    ams.until_member("fra", |it| it.conflicts.len() == 1 && it.pending.is_empty()).await;
     ams.run("bucket resolve again --keep", 0).await;
-    fra.until_has("again", "first").await;
+    fra.until_has("again", "unseen").await;
+    assert_eq!([fra.keys("again").await, ams.keys("again").await], [["unseen"], ["unseen"]]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

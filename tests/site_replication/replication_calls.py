@@ -77,7 +77,7 @@ def until_peer_has(*expected: str) -> None:
 
 def options_take_effect() -> None:
     write("eu/old")
-    put("photos", rule("photos", "eu/"))
+    put("photos", rule("photos", "eu/", DeleteMarkerReplication=OFF))
     write("us/new", "eu/new")
     fra.delete_object(Bucket="photos", Key="eu/new")
     write("eu/last")

@@ -1,5 +1,5 @@
 //! Imports under kills, a failing source, suspensions and local changes.
-use super::fixture::{Fixture, LOCAL, SCANS, VERSION_DELETES, downloads, is_download, write};
+use super::fixture::{Fixture, LOCAL, SCANS, downloads, is_download, write};
 use crate::harness::servers::{Endpoint, Fault, Minio, Proxy, Seen, delete, purge, put, read, tag, until};
 use isthmus_journal::Journal;
 use isthmus_journal::sqlite::SqliteJournal;
@@ -13,7 +13,7 @@ async fn kills_and_a_lost_journal_lose_and_repeat_nothing() {
     let fixture = Fixture::start(&minio.endpoint, true).await;
     let (source, bucket) = (fixture.source.clone(), fixture.bucket.clone());
     fixture.peer(&proxy.endpoint, SCANS);
-    fixture.rule(VERSION_DELETES);
+    fixture.rule("");
     let tagged = put(&source, &bucket, "tagged", "text").await;
     for round in 0..3 {
         tag(&source, &bucket, "tagged", &tagged, &format!("round{round}")).await;
@@ -50,7 +50,7 @@ async fn an_unreadable_source_is_a_condition_and_deletes_nothing() {
     let fixture = Fixture::start(&minio.endpoint, false).await;
     write(&fixture.source, &fixture.bucket, "kept", Some("text")).await;
     fixture.peer(&Endpoint { secret_key: "a-wrong-key".into(), ..proxy.endpoint.clone() }, SCANS);
-    fixture.rule(VERSION_DELETES);
+    fixture.rule("");
     fixture.condition("CredentialsInvalid").await;
     fixture.peer(&proxy.endpoint, SCANS);
     fixture.assert_same().await;
@@ -88,7 +88,7 @@ async fn deletes_and_writes_wait_for_a_suspended_rule() {
         delete(source, bucket, key).await;
     }
     fixture.peer(&minio.endpoint, "{}");
-    fixture.rule(VERSION_DELETES);
+    fixture.rule("");
     fixture.assert_same().await;
 
     assert_eq!(fixture.run("rule suspend import").await.0, 0);
@@ -115,7 +115,7 @@ async fn verify_names_the_side_that_differs_and_repair_keeps_local_writes() {
         write(&fixture.source, &fixture.bucket, key, Some("text")).await;
     }
     fixture.peer(&minio.endpoint, "{}");
-    fixture.rule(VERSION_DELETES);
+    fixture.rule("");
     fixture.assert_same().await;
     write(&fixture.local, LOCAL, "lost", None).await;
     write(&fixture.local, LOCAL, "own", Some("text")).await;

@@ -9,7 +9,6 @@ use tempfile::TempDir;
 /// The name of the local bucket.
 pub const LOCAL: &str = "copy";
 pub const SCANS: &str = "{scanInterval: 1s, events: Disabled}";
-pub const VERSION_DELETES: &str = "replicate: {versionDeletes: Enabled}";
 
 pub struct Fixture {
     pub site: Site,

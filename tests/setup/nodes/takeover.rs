@@ -37,6 +37,7 @@ async fn the_replicator_keeps_its_peers_and_what_it_holds_back_when_the_first_no
     prints(dir, "status --site peer", &["photos/k"]).await;
     put(&second, "refused").await;
     until_link(&node3, |link| link.parked_versions > 0).await;
+    succeeds(dir, "rule skip photos --site 4").await;
     succeeds(dir, "peer suspend ams --site 4").await;
     put(&third, "k3").await;
 

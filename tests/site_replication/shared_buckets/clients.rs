@@ -95,24 +95,23 @@ async fn conflicts_keep_all_objects_and_the_printed_commands_resolve_them() {
         site.put("twice", site.name).await;
     }
     sites.heal();
-    for bucket in ["forced", "written", "twice"] {
+    for bucket in ["written", "twice"] {
         until_conflict(fra, ams, bucket).await;
         until_conflict(ams, fra, bucket).await;
     }
     // A rule would mix the two buckets, or bring the deleted one back.
-    for (site, line) in [(fra, "twice --with ams"), (ams, "twice --with fra"), (ams, "forced --to fra")] {
+    for (site, line) in [(fra, "twice --with ams"), (ams, "twice --with fra"), (ams, "written --to fra")] {
         let refusal = site.run(&format!("replicate {line}"), 64).await;
         assert!(refusal.contains("is in conflict with") && refusal.contains("bucket resolve"), "{refusal}");
     }
     fra.until_prints("status", &["a conflict stops the replication of twice"]).await;
     fra.create_bucket("shared").await;
     fra.until_prints("failover plan ams", &[") is in conflict with ams; see CONFLICT"]).await;
-    ams.until_bucket("empty", false).await;
+    for bucket in ["empty", "forced"] {
+        ams.until_bucket(bucket, false).await;
+    }
     assert!(!fra.has_bucket("forced").await && !fra.has_bucket("written").await);
-    assert_eq!(
-        [ams.keys("forced").await, ams.keys("written").await, ams.keys("twice").await],
-        [["old"], ["new"], ["ams"]]
-    );
+    assert_eq!([ams.keys("written").await, ams.keys("twice").await], [["new"], ["ams"]]);
 
     let commands = ["bucket resolve written --keep", "bucket resolve twice --merge-with fra"];
     ams.until_prints("status", &commands).await;
@@ -123,8 +122,6 @@ async fn conflicts_keep_all_objects_and_the_printed_commands_resolve_them() {
     fra.until_has("twice", "ams").await;
     ams.until_has("twice", "fra").await;
     ams.until_prints("bucket show twice", &[r#""team":"fra""#]).await;
-    ams.run("bucket resolve forced --keep", 0).await;
-    fra.until_has("forced", "old").await;
     sites.until_in_sync().await;
 }
 

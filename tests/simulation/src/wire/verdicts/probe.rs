@@ -114,7 +114,7 @@ async fn probe_explain(oracle: &Oracle, replicator: &Replicator, rng: &mut Rng) 
     }
 }
 
-/// `EQUAL` and `WITHHELD` claim the changes acknowledged before the comparison started.
+/// `EQUAL` and `ARCHIVED` claim the changes acknowledged before the comparison started.
 async fn probe_verify(oracle: &Oracle, replicator: &Replicator, rng: &mut Rng) {
     let (rule, asked_at) = (oracle.rule(), replicator.now_millis());
     let Some(mut report) = replicator.verify(BUCKET, false) else { return };
@@ -126,7 +126,7 @@ async fn probe_verify(oracle: &Oracle, replicator: &Replicator, rng: &mut Rng) {
         // The peers are compared one after another, and each verdict is checked as soon as it is given.
         let verdict = |peer: &Site| report.links.iter().find(|link| link.peer == peer.name).map(|link| &*link.verdict);
         for peer in running.extract_if(.., |peer| !matches!(verdict(peer), None | Some("running"))) {
-            if matches!(verdict(peer), Some("equal" | "withheld")) {
+            if matches!(verdict(peer), Some("equal" | "archived")) {
                 oracle.count("verify positive");
                 oracle.check_delivered("verify EQUAL", &rule, peer, asked_at);
             } else {
