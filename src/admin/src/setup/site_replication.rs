@@ -19,7 +19,7 @@ pub use introductions::Introductions;
 
 use super::LocalSite;
 use super::error::Error;
-use super::resources::stored::{Inventory, StoredResource, manifest};
+use super::resources::stored::{Inventory, RULE, StoredResource, manifest};
 use isthmus_report::Kind;
 use isthmus_report::capability::Capability;
 use isthmus_rule::days::window_days;
