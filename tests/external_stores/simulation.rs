@@ -103,6 +103,7 @@ fn link_settings(from: &Origin, to: &Origin) -> isthmus_link::Settings {
         delete_markers: true,
         version_deletes: true,
         deletes_since: None,
+        destroys_deleted: false,
         object_tags: true,
         object_lock: true,
         yields_to: Vec::new(),

@@ -28,7 +28,7 @@ async fn a_site_replication_is_optional_and_is_ready_only_while_it_works() {
     replicate(ams, "--with fra --no-wait", 0).await;
     fra.create_bucket("shared").await;
     replicate(fra, "--with ams --history-window none --no-wait", 0).await;
-    until_reason(fra, &api, GROUP, "HistoryBounded", "NoHistoryWindow").await;
+    until_reason(fra, &api, GROUP, "HistoryBounded", "DefaultWindow").await;
     until_reason(fra, &api, GROUP, "Ready", "Replicating").await;
     until_reason(fra, &api, GROUP, "Consistent", "Consistent").await;
     replicate(fra, "--ordering none", 0).await;

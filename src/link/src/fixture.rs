@@ -14,6 +14,7 @@ pub fn settings() -> Settings {
         delete_markers: true,
         version_deletes: true,
         deletes_since: None,
+        destroys_deleted: false,
         object_tags: true,
         object_lock: true,
         yields_to: Vec::new(),

@@ -150,6 +150,9 @@ pub struct Settings {
     /// Without `version_deletes`, the permanent deletes made from this time on are still replicated. It is the time of the
     /// upgrade with which the link began to send them.
     pub deletes_since: Option<Millis>,
+    /// Whether the peer has said that it keeps nothing of the permanent deletes that it gets. A mass delete then stops the link,
+    /// whatever its [`MassDeletePolicy`] says.
+    pub destroys_deleted: bool,
     /// Whether object tags are replicated.
     pub object_tags: bool,
     /// Whether retention and legal hold are replicated.

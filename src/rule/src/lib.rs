@@ -410,6 +410,7 @@ pub fn link_settings(rule: &Rule, destination: &Destination, site: &SiteDoc, far
         delete_markers: rule.replicate.delete_markers,
         version_deletes: deletes_since == Some(0),
         deletes_since: deletes_since.filter(|since| *since > 0),
+        destroys_deleted: destination.terms.destroys_deleted,
         object_tags: rule.replicate.tags,
         object_lock: rule.replicate.object_lock,
         yields_to: Vec::new(),

@@ -2,7 +2,7 @@
 //! can do. Written and derived rules are treated alike. The result exists only in memory. Pure.
 use crate::derived::Acceptance;
 use crate::site_replication::ordering::Choices;
-use crate::{Destination, ForeignDoc, Grant, Resources, Rule};
+use crate::{Destination, Direction, ForeignDoc, Grant, Resources, Rule};
 use isthmus_report::consistency::WindowState;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +34,8 @@ impl Windowless {
 pub struct Terms {
     is_ordered: bool,
     sends_deletes: bool,
+    /// Whether `versionDeletes` sends permanent deletes to a site that has said that it keeps nothing of them.
+    pub(crate) destroys_deleted: bool,
 }
 
 impl Rule {
@@ -135,6 +137,14 @@ impl Knowledge<'_> {
         let state = answer.and_then(|it| it.buckets.get(&to.bucket)).map_or(WindowState::Unknown, |it| it.state());
         Abilities { state, publishes: answer.is_none_or(|it| it.publishes) }
     }
+
+    /// Whether a member has disclosed an explicit window that may cover the bucket of a derived rule. A rule does not tell the
+    /// class of its bucket, so the window of any class counts.
+    fn has_member_window(&self, rule: &Rule, to: &Destination) -> bool {
+        let Some(member) = self.members.get(&to.peer).filter(|_| rule.is_derived()) else { return false };
+        let has_class_window = member.windows.general.iter().any(|window| window.class.is_some());
+        has_class_window || member.windows.recovery_days(&to.bucket, None).is_some()
+    }
 }
 
 /// Whether the destination of one link can undo permanent deletes.
@@ -174,7 +184,8 @@ pub fn apply(set: &mut Resources, site: &str, windows: &Windows, known: &Knowled
                 applied.questions.entry(to.peer.clone()).or_default().insert(to.bucket.clone());
             }
 
-            let terms = decide(rule, chosen_order, is_bundled, there);
+            let keeps_nothing = there.state == WindowState::NoWindowAtPeer && !known.has_member_window(rule, to);
+            let terms = decide(rule, chosen_order, is_bundled, there, keeps_nothing);
             rule.destinations[position].terms = terms;
         }
         if rule.active_active && rule.recovery_window.is_some() && windows.recovery_days(&rule.bucket, None).is_some() {
@@ -189,7 +200,7 @@ pub fn apply(set: &mut Resources, site: &str, windows: &Windows, known: &Knowled
 }
 
 /// Decides the terms of one link. `chosen_order` is the site's choice for the bucket.
-fn decide(rule: &Rule, chosen_order: Option<bool>, is_bundled: bool, there: Abilities) -> Terms {
+fn decide(rule: &Rule, chosen_order: Option<bool>, is_bundled: bool, there: Abilities, keeps_nothing: bool) -> Terms {
     // An external store does not reveal the order of its writes, a large object would make the synchronous writes behind
     // it time out, and the first delete marker that a grant refuses would stop the whole bucket.
     let refuses_markers = rule.replicate.delete_markers && there.state == WindowState::DeletesNotGranted;
@@ -197,7 +208,8 @@ fn decide(rule: &Rule, chosen_order: Option<bool>, is_bundled: bool, there: Abil
     let is_ordered = !rule.is_per_key && !rule.is_import() && chosen_order.unwrap_or(suits_order);
 
     let may_undo = matches!(there.state, WindowState::Recoverable | WindowState::Unknown);
-    Terms { is_ordered, sends_deletes: rule.replicate.delete_markers && may_undo }
+    let destroys_deleted = keeps_nothing && rule.replicate.version_deletes && rule.direction == Direction::Send;
+    Terms { is_ordered, sends_deletes: rule.replicate.delete_markers && may_undo, destroys_deleted }
 }
 
 /// Widens the grants with which the destinations of a two-way rule write to its bucket, as its `recoveryWindow` did in

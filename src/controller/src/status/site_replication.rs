@@ -36,12 +36,15 @@ pub(crate) fn status(
         None if names.is_empty() => verdict("Ready", "False", "NoPeers", "spec.peers is empty"),
         None => verdict("Ready", "True", "Replicating", ""),
     }));
+    let agreed = Vec::from_iter(names.iter().filter_map(|name| report.member(name)).map(MemberReport::agreed));
+    let only_receives = agreed.iter().any(|it| it.receives) && !agreed.iter().any(|it| it.sends && it.receives);
     all.push(if recovers || spec.is_some_and(|spec| spec.history_window.is_some()) {
         verdict("HistoryBounded", "True", "HistoryWindow", "")
-    } else {
-        let message =
-            "the buckets have the default recovery window, which has no time limit at a site that only receives";
+    } else if only_receives {
+        let message = "the default recovery window has no time limit at a site that only receives";
         verdict("HistoryBounded", "False", "NoHistoryWindow", message)
+    } else {
+        verdict("HistoryBounded", "True", "DefaultWindow", "")
     });
     let replicas = view.report.consistency.iter().filter(|it| is_generated(&it.rule) && names.contains(&&it.peer));
     all.extend(summary(replicas).map(consistent));

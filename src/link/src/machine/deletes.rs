@@ -34,7 +34,7 @@ impl Machine {
     pub(super) fn judge_deletes(&mut self, now: Millis, out: &mut Vec<Action>) -> bool {
         let Some(deletes) = &mut self.deletes else { return false };
         out.extend(deletes.start_count(now).map(|objects_wanted| Action::Count { objects_wanted }));
-        deletes.policy.stops && deletes.is_counting()
+        (deletes.policy.stops || self.settings.destroys_deleted) && deletes.is_counting()
     }
 
     pub(super) fn on_counted(&mut self, now: Millis, versions: u64, objects: Option<u64>, out: &mut Vec<Action>) {
@@ -43,7 +43,7 @@ impl Machine {
             return;
         }
 
-        let stops = deletes.policy.stops;
+        let stops = deletes.policy.stops || self.settings.destroys_deleted;
         if stops {
             self.delete_hold = Some(DeleteHold::engaged(now));
             self.phase = Phase::Draining;

@@ -298,6 +298,7 @@ impl World {
             delete_markers: edge.delete_markers,
             version_deletes: edge.version_deletes,
             deletes_since: None,
+            destroys_deleted: false,
             object_tags: true,
             object_lock: true,
             yields_to: Vec::new(),

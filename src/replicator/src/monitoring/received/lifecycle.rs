@@ -145,6 +145,8 @@ impl LifecycleSources {
         let figure = self.received.figures.get(&writer.site);
         let is_bound = sender.members.binding(peer, bucket).is_some_and(|binding| binding.receives);
         let objects = objects_until(figure.as_ref().map(|it| &it.table), bucket, is_bound, writer.is_two_way)?;
+
+        // Only an exchange of settings has a time. Offers follow a change at once, and the store's second round allows for them.
         if !sender.members.shares_expiry(peer, bucket) {
             return Some(objects);
         }
@@ -154,9 +156,11 @@ impl LifecycleSources {
             if known.contact.state == MemberState::Ready {
                 known.exchanges.wake();
             }
-            known.contact.compared_at
+            // A written rule can outlast the membership, and no exchange follows then.
+            let has_ended = matches!(known.contact.state, MemberState::AwaitingConsent | MemberState::Unsupported);
+            (!has_ended).then(|| known.contact.compared_at.unwrap_or(0))
         });
-        Some(objects.min(compared_at.flatten().unwrap_or(0)))
+        Some(compared_at.flatten().map_or(objects, |at| objects.min(at)))
     }
 }
 

@@ -20,7 +20,8 @@ pub(super) fn policy(view: &LinkView, is_versioned: bool) -> MassDeletePolicy {
     MassDeletePolicy { stops, ..MassDeletePolicy::DEFAULT }
 }
 
-/// Whether a link's deletes destroy data that is meant to outlast a mistake.
+/// Whether a link's deletes destroy data that is meant to outlast a mistake. What a peer site keeps can change while the
+/// link runs, so [`isthmus_link::Settings::destroys_deleted`] tells that.
 fn destroys(direction: Direction, is_target_without_versions: bool, is_versioned: bool) -> bool {
     match direction {
         Direction::Send => is_target_without_versions,

@@ -118,7 +118,8 @@ impl Members {
         is_expected == Some(true)
     }
 
-    /// Whether a bucket has the same expiry rules here and at a peer.
+    /// Whether a bucket has the same lifecycle configuration here and at a member, through their exchange of settings. The expiry
+    /// rules of any other two-way bucket travel with its link's offers, and are kept beside the bucket's own.
     pub(crate) fn shares_expiry(&self, peer: &str, bucket: &str) -> bool {
         self.binding(peer, bucket).is_some_and(|it| it.sends && it.receives && it.shares_settings)
     }

@@ -100,9 +100,8 @@ fn advice(protection: Protection, is_mirror: bool, error: &Error) -> String {
              replace or delete it. To protect a changed object sooner, write it under a new key. To send no deletes, set \
              replicate.deleteMarkers: Disabled ({error})"
         ),
-        Protection::Locked => format!(
-            "{LOCKED}: Object Lock protects this version at the target; when that has ended, {retry}. To keep such \
-             versions there, set replicate.versionDeletes: Disabled and run that command now ({error})"
-        ),
+        Protection::Locked => {
+            format!("{LOCKED}: Object Lock protects this version at the target; when that has ended, {retry} ({error})")
+        }
     }
 }
