@@ -480,5 +480,8 @@ fn complete_earlier_bucket(bucket: &mut Bucket, sharing: Option<&Sharing>) {
         Versioning::Suspended => true,
     };
     bucket.has_earlier_versioning = bucket.is_versioning_automatic();
-    bucket.has_soft_limit = !bucket.is_only_here && sharing.is_none_or(|it| it.recovery.is_none());
+
+    // A grant's pattern gives a versioned bucket the default window, even if no peer has ever written to it.
+    let may_be_replicated = !bucket.is_only_here || bucket.versioning == Versioning::Enabled;
+    bucket.has_soft_limit = may_be_replicated && sharing.is_none_or(|it| it.recovery.is_none());
 }

@@ -33,8 +33,8 @@ pub struct Bucket {
     pub is_versioning_requested: bool,
     /// Whether a window of an earlier release has enabled versioning. Clients have seen that, so it is still reported.
     pub has_earlier_versioning: bool,
-    /// Whether the bucket accepts writes however much its recovery window keeps, because it was replicated without a window
-    /// under an earlier release. That ends when a resource sets a length.
+    /// Whether the bucket accepts writes however much its recovery window keeps, because it was versioned or replicated
+    /// without a window under an earlier release. That ends when a resource sets a length.
     pub has_soft_limit: bool,
     /// The Object Lock configuration, if it is enabled. Versioning is then enabled too.
     pub lock: Option<BucketLock>,

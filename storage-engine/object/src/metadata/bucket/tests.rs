@@ -31,6 +31,7 @@ async fn a_bucket_of_an_earlier_release_goes_on_as_it_did() {
     let replicated = Bucket { is_only_here: false, ..objects.buckets.new_bucket("abc", ON) };
     let locked = Bucket { lock: Some(BucketLock::default()), ..replicated.clone() };
     let local = objects.buckets.new_bucket("abc", Versioning::Unversioned);
+    let never_sent = objects.buckets.new_bucket("abc", ON);
     let mut seen = None;
     for (bucket, sharing, expected) in [
         (&replicated, None, (true, None, true)),
@@ -38,6 +39,7 @@ async fn a_bucket_of_an_earlier_release_goes_on_as_it_did() {
         (&replicated, Some(&with_recovery), (false, Some(7), false)),
         (&locked, Some(&with_recovery), (true, None, false)),
         (&local, None, (false, None, false)),
+        (&never_sent, None, (true, None, true)),
     ] {
         let mut content = to_content(bucket, sharing, false);
         content.fields.remove(VERSIONING_REQUESTED);
