@@ -366,9 +366,8 @@ impl Members {
 
     /// Replaces the members, the windows and the flows with those of a Site, and returns whether that changed anything.
     pub(crate) fn replace(&self, snapshot: &Resources, site: &str) -> bool {
-        let (members, windows) =
-            (members_and_class_peers(snapshot, site), Arc::new(recovery_window::windows(snapshot, site)));
-        let mut has_changed = std::mem::replace(&mut *self.windows.lock(), windows.clone()) != windows;
+        let members = members_and_class_peers(snapshot, site);
+        let mut has_changed = self.replace_windows(recovery_window::windows(snapshot, site));
         has_changed |= self.replace_flows(recovery_window::flows(snapshot, site));
         let mut all = self.all.lock();
         let mut former = std::mem::take(&mut *all);
@@ -389,7 +388,17 @@ impl Members {
         has_changed || !former.is_empty()
     }
 
-    /// Returns whether the flows have changed. Equal ones stay in their `Arc`, so that `configure` compares only its address.
+    /// Returns whether the windows have changed. Equal ones stay in their `Arc`, so that `configure` compares only its address.
+    fn replace_windows(&self, windows: Windows) -> bool {
+        let mut held = self.windows.lock();
+        let has_changed = **held != windows;
+        if has_changed {
+            *held = Arc::new(windows);
+        }
+        has_changed
+    }
+
+    /// Like [`Self::replace_windows`], for the flows.
     fn replace_flows(&self, flows: Option<Flows>) -> bool {
         let mut held = self.flows.lock();
         let has_changed = held.as_deref() != flows.as_ref();
