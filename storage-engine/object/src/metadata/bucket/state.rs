@@ -95,6 +95,10 @@ pub struct Sharing {
     /// The default window of the bucket's replication, which stays when that ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_days: Option<u32>,
+    /// The HLC at which a bucket that an earlier release replicated without a window got its first one. It received no
+    /// permanent deletes before that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deletes_since: Option<u64>,
     /// The lengths that this site and its peers have given the bucket's own window.
     #[serde(skip_serializing_if = "Lengths::is_empty")]
     pub lengths: Lengths,
@@ -159,6 +163,9 @@ impl Sharing {
     /// Gives the bucket its effective windows.
     pub fn set_windows(&mut self, bucket: &mut Bucket, effective: &Effective, now: Hlc) {
         bucket.is_versioning_requested |= effective.keeps_versions;
+        if bucket.has_soft_limit && effective.recovery_days.is_some() {
+            self.deletes_since.get_or_insert(now.bits());
+        }
         if effective.is_explicit {
             bucket.versioning = Versioning::Enabled;
             bucket.has_soft_limit = false;

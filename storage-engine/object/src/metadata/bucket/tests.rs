@@ -60,6 +60,25 @@ async fn a_bucket_of_an_earlier_release_goes_on_as_it_did() {
 }
 
 #[tokio::test]
+async fn a_length_does_not_change_since_when_an_earlier_bucket_takes_permanent_deletes() {
+    use storage_core::shared_buckets::{Subject, UNLIMITED_DAYS, Window, Windows};
+    let set = Set::new();
+    let objects = set.start();
+    let of_site = Windows::from(vec![Window { include: vec!["*".into()], days: 7, ..Window::default() }]);
+    let subject =
+        Subject { bucket: "abc", is_replicated: true, default_days: Some(UNLIMITED_DAYS), ..Subject::default() };
+    let (upgraded_at, later) = (Hlc::from_millis(5), Hlc::from_millis(9));
+
+    for (is_earlier, expected) in [(true, Some(upgraded_at.bits())), (false, None)] {
+        let mut bucket = Bucket { has_soft_limit: is_earlier, ..objects.buckets.new_bucket("abc", ON) };
+        let mut sharing = Sharing::default();
+        sharing.set_windows(&mut bucket, &Windows::default().effective(subject), upgraded_at);
+        sharing.set_windows(&mut bucket, &of_site.effective(subject), later);
+        assert_eq!((sharing.deletes_since, bucket.has_soft_limit), (expected, false));
+    }
+}
+
+#[tokio::test]
 async fn a_cached_list_shows_every_change() {
     let set = Set::new();
     let objects = set.start();

@@ -11,7 +11,7 @@ use futures::future::try_join_all;
 use std::collections::HashMap;
 use std::time::Duration;
 use storage_core::shared_buckets::stream::{Leftovers, PAGE_VERSIONS};
-use storage_model::version::{Purges, Stamp, Version};
+use storage_model::version::{Hlc, Purges, Stamp, Version};
 use storage_object::recovery_window::source_id;
 use storage_object::{Error, ListMarker, ListPage, ListQuery, Objects};
 use tokio::time::Instant;
@@ -116,8 +116,8 @@ async fn apply(
     let tombstones: &HashMap<_, _> = &decoded.map(|it| ((it.key.clone(), it.id), it)).collect();
 
     // A bucket that had no window before the upgrade got no permanent deletes then, and must not fetch them now.
-    let held = objects.buckets.stored_name(bucket).await?.held.filter(|held| held.bucket.has_soft_limit);
-    let upgraded_at = held.and_then(|held| Some(held.sharing.as_ref()?.recovery?.began()));
+    let held = objects.buckets.stored_name(bucket).await?.held;
+    let upgraded_at = held.and_then(|held| held.sharing.as_ref()?.deletes_since).map(Hlc::from_bits);
     let is_earlier = move |purge: &Stamp| !purge.removes_marker() && upgraded_at.is_some_and(|at| purge.hlc < at);
 
     let remove = |mut version: Version| async move {
