@@ -97,6 +97,8 @@ pub struct Knowledge<'a> {
     pub members: &'a BTreeMap<String, Acceptance>,
     /// Whether the local store keeps what an import deletes, or `None` until it has answered.
     pub has_default_windows: Option<bool>,
+    /// Tells the class of a shared bucket, given the Peer's name and the bucket's.
+    pub class_of: &'a dyn Fn(&str, &str) -> Option<String>,
     /// Tells the kind of an external target.
     pub kind_of: fn(&ForeignDoc) -> Windowless,
 }
@@ -138,12 +140,11 @@ impl Knowledge<'_> {
         Abilities { state, publishes: answer.is_none_or(|it| it.publishes) }
     }
 
-    /// Whether a member has disclosed an explicit window that may cover the bucket of a derived rule. A rule does not tell the
-    /// class of its bucket, so the window of any class counts.
+    /// Whether a member has disclosed an explicit window that covers the bucket of a derived rule.
     fn has_member_window(&self, rule: &Rule, to: &Destination) -> bool {
         let Some(member) = self.members.get(&to.peer).filter(|_| rule.is_derived()) else { return false };
-        let has_class_window = member.windows.general.iter().any(|window| window.class.is_some());
-        has_class_window || member.windows.recovery_days(&to.bucket, None).is_some()
+        let class = (self.class_of)(&to.peer, &rule.bucket);
+        member.windows.recovery_days(&to.bucket, class.as_deref()).is_some()
     }
 }
 

@@ -48,6 +48,7 @@ fn outcome(snapshot: &mut Resources, answer: Option<Answer>) -> (Vec<(bool, bool
         answers: &BTreeMap::from_iter(answer.map(|answer| ("ams".into(), answer))),
         members: &BTreeMap::new(),
         has_default_windows: Some(true),
+        class_of: &|_, _| None,
         kind_of: |target| if target.name == "cloud" { Windowless::CloudTarget } else { Windowless::S3Target },
     };
     let applied = apply(snapshot, "fra", &windows, &known);
@@ -104,6 +105,31 @@ fn each_destination_of_a_rule_has_its_own_terms() {
         let fields = format!("destinations: [{{peer: ams}}, {{peer: cloud}}, {{peer: cold}}]{fields}");
         let (links, _) = outcome(&mut site(&fields, &targets), answer(CURRENT));
         assert_eq!(links, [(true, true), (false, of_cloud), (false, true)]);
+    }
+}
+
+#[test]
+fn the_window_of_an_earlier_member_protects_only_the_buckets_of_its_class() {
+    use storage_core::shared_buckets::Window;
+    let of_class = Window { class: Some("gold".into()), days: 30, ..Window::default() };
+    let member = Acceptance { keeps_deleted: false, is_general: true, windows: vec![of_class].into(), publishes: true };
+    let members = BTreeMap::from([("ams".to_owned(), member)]);
+
+    for (class, is_destroyed) in [(Some("gold"), false), (Some("silver"), true), (None, true)] {
+        let mut snapshot = site(&format!("{TO_AMS}, replicate: {{versionDeletes: Enabled}}"), "");
+        let rule = snapshot.rules.get_mut("rule").unwrap();
+        rule.uid = "site.photos".into();
+        assert!(rule.is_derived());
+
+        let known = Knowledge {
+            answers: &BTreeMap::new(),
+            members: &members,
+            has_default_windows: Some(true),
+            class_of: &|_, _| class.map(String::from),
+            kind_of: |_| Windowless::S3Target,
+        };
+        apply(&mut snapshot, "fra", &Windows::default(), &known);
+        assert_eq!(snapshot.rules["rule"].destinations[0].terms.destroys_deleted, is_destroyed, "{class:?}");
     }
 }
 

@@ -39,7 +39,9 @@ impl Members {
         let is_unasked = self.provisioning.is_none() || self.is_doubtful.load(Ordering::SeqCst);
         let has_default_windows = self.has_default_windows.lock().or(is_unasked.then_some(false));
 
-        let known = Knowledge { answers: &answers, members: &members, has_default_windows, kind_of };
+        let class_of = |peer: &str, bucket: &str| self.binding(peer, bucket)?.class;
+        let known =
+            Knowledge { answers: &answers, members: &members, has_default_windows, class_of: &class_of, kind_of };
         self.rule_windows.applied.send_replace(link_terms::apply(snapshot, site, &windows, &known));
     }
 
