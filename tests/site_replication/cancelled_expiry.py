@@ -1,6 +1,7 @@
 """Cancels expiries at fra while ams cannot hear it, and checks what clients read at both sites afterwards.
 
-`cancelled_expiry.py BINARY outage|repair site|rules` uses site replication or written rules.
+`cancelled_expiry.py BINARY outage|repair site|rules|restrictions` uses site replication or written rules. Under
+`restrictions`, those do not copy the lifecycle configuration.
 """
 
 import json
@@ -44,7 +45,7 @@ def readable(site: Site) -> dict[str, set[str]]:
 
 
 def write_rules(site: Site, peer: Site) -> None:
-    """Replicates the buckets to the peer with their lifecycle rules, and lets the peer write to them."""
+    """Replicates the buckets to the peer, and lets the peer write to them."""
     file = site.dir / f"rules/peer-{peer.name}.yaml"
     inbound = json.dumps([{"bucket": bucket, "documents": "Enabled"} for bucket in BUCKETS])
     file.write_text(file.read_text().replace("inbound: []", f"inbound: {inbound}"))
@@ -55,7 +56,7 @@ def write_rules(site: Site, peer: Site) -> None:
             "bucket": bucket,
             "mode": "ActiveActive",
             "destinations": [{"peer": peer.name}],
-            "replicate": {"bucketDocuments": "Enabled"},
+            "replicate": {"bucketDocuments": "Enabled" if REPLICATION == "rules" else "Disabled"},
         }
         rule = {"apiVersion": API_VERSION, "kind": "ReplicationRule", "metadata": {"name": bucket}, "spec": spec}
         (site.dir / f"rules/rule-{bucket}.yaml").write_text(json.dumps(rule))
@@ -82,8 +83,10 @@ def cancel_unheard(fra: Site, ams: Site) -> None:
     for key in ("abandoned", "confirmed", "rewritten"):
         upload(fra, key)
     fra.s3.call("PUT", "/reports/march", b"march")
-    for bucket in BUCKETS:
-        until("the rules", partial(ams.s3.call, "GET", f"/{bucket}?lifecycle"))
+    # Restrictions arrive before the objects.
+    if REPLICATION != "restrictions":
+        for bucket in BUCKETS:
+            until("the rules", partial(ams.s3.call, "GET", f"/{bucket}?lifecycle"))
     until("the tags", lambda: b"pending" in ams.s3.call("GET", "/uploads/rewritten?tagging"))
     for site in (fra, ams):
         site.succeeds("rule backlog")

@@ -25,6 +25,12 @@ fn nor_does_a_site_with_written_rules() {
 
 #[test]
 #[ignore = "slow"]
+fn nor_does_a_site_that_has_the_expiry_rules_only_as_restrictions() {
+    run("outage", "restrictions");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_repair_takes_back_the_markers_of_a_site_that_did_not_wait() {
     run("repair", "rules");
 }

@@ -259,7 +259,7 @@ impl Replicator {
             commands: Commands { journal, migrations: migrations.clone(), status: status.clone(), outages },
             explainer: Explainer { site_id: site_id.clone(), status: status.clone() },
             elsewhere,
-            lifecycle_sources: with_clones!(LifecycleSources::new(received, grants)),
+            lifecycle_sources: with_clones!(LifecycleSources::new(received, grants, offers)),
             received,
             site,
             site_id,

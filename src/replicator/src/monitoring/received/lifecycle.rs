@@ -5,19 +5,22 @@
 use super::Receipts;
 use super::contact::{Answer, Heard};
 use super::table::{Cause, Table};
+use crate::outbound::offers::Offers;
 use crate::state::grants::Grants;
+use futures::{FutureExt, StreamExt, stream};
 use isthmus_backend::Error;
+use isthmus_report::failover::GroupState;
 use isthmus_report::site_replication::MemberState;
 use isthmus_report::{Code, Condition};
 use isthmus_rule::PeerDoc;
 use isthmus_support::words::{shell_word, some_of};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::lifecycle::sources::{self, Receipt, Waits};
 use storage_core::worker::{self, Worker};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The pause between two requests. It grows with the number of scans that wait, because each request names them all.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -26,11 +29,15 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// How long a scan waits for a peer before that is reported: briefly if it is silent, and a whole day if it is only behind.
 const SILENT_GRACE_MILLIS: u64 = 15_000;
 const BEHIND_GRACE_MILLIS: u64 = 86_400_000;
+/// How many offers are exchanged at a time, and for how long between two requests to the store.
+const OFFERS_AT_ONCE: usize = 16;
+const OFFERS_MAX: Duration = Duration::from_secs(10);
 
 /// Releases the store's lifecycle scans.
 pub(crate) struct LifecycleSources {
     received: Arc<Receipts>,
     grants: Arc<Grants>,
+    offers: Arc<Offers>,
     conditions: Mutex<Vec<Condition>>,
 }
 
@@ -42,6 +49,17 @@ struct Writer {
     is_two_way: bool,
 }
 
+/// A peer whose changes a bucket's scan waits for.
+struct Source {
+    writer: Writer,
+    is_silent: bool,
+    /// The site has the peer's changes from before this time, in Unix milliseconds.
+    until: u64,
+}
+
+/// The name of a peer and that of a local bucket.
+type Exchange = (String, String);
+
 /// The buckets whose scans one peer holds up.
 #[derive(Default)]
 struct Holdup {
@@ -52,8 +70,8 @@ struct Holdup {
 }
 
 impl LifecycleSources {
-    pub fn new(received: Arc<Receipts>, grants: Arc<Grants>) -> Self {
-        LifecycleSources { received, grants, conditions: Mutex::default() }
+    pub fn new(received: Arc<Receipts>, grants: Arc<Grants>, offers: Arc<Offers>) -> Self {
+        LifecycleSources { received, grants, offers, conditions: Mutex::default() }
     }
 
     /// Returns a condition for each peer that holds up a scan.
@@ -71,7 +89,7 @@ impl LifecycleSources {
         let mut waits = Waits::new();
         loop {
             let pause = worker.pass(async {
-                let receipts = if has_rules() { self.receipts(&waits) } else { sources::Receipts::new() };
+                let receipts = if has_rules() { self.receipts(&waits).await } else { sources::Receipts::new() };
                 match store.lifecycle_sources(receipts).await {
                     Ok(found) => waits = found.unwrap_or_default(),
                     // The store is of an earlier release, whose scans do not wait.
@@ -91,23 +109,30 @@ impl LifecycleSources {
     }
 
     /// Finds out what the site has received of the buckets that wait, and renews the conditions.
-    fn receipts(&self, waits: &Waits) -> sources::Receipts {
+    async fn receipts(&self, waits: &Waits) -> sources::Receipts {
+        let (mut all, mut due) = (Vec::new(), HashSet::new());
+        for (bucket, wait) in waits {
+            let found = self.sources_of(bucket);
+            due.extend(due_exchanges(bucket, &found, wait.until_millis));
+            all.push((bucket.clone(), *wait, found));
+        }
+        let missing = self.exchange_offers(due).await;
+
         let sender = &self.received.sender;
         let now = sender.status.clock.now_millis();
+        let is_full = matches!(self.received.write_obstacle(), Some(GroupState::Full));
         let mut receipts = sources::Receipts::new();
         let mut holdups: BTreeMap<String, Holdup> = BTreeMap::new();
-        for (bucket, wait) in waits {
+        for (bucket, wait, found) in all {
             let mut lowest: Option<u64> = None;
-            for writer in self.writers(bucket) {
-                let heard = self.received.heard(&writer.site);
-                let Some(until) = self.received_until(&writer, &heard, bucket) else { continue };
+            for Source { writer, is_silent, until } in found {
+                let lacks_offer = missing.contains(&(writer.peer.clone(), bucket.clone()));
+                let until = if lacks_offer { 0 } else { until };
                 lowest = Some(lowest.map_or(until, |lowest| lowest.min(until)));
 
-                let is_silent = matches!(heard.answer, Answer::Silent);
-                let grace_millis = if is_silent { SILENT_GRACE_MILLIS } else { BEHIND_GRACE_MILLIS };
-                let is_overdue = now.saturating_sub(wait.since_millis) >= grace_millis;
+                let is_overdue = now.saturating_sub(wait.since_millis) >= grace_millis(is_silent, is_full);
                 if until < wait.until_millis && is_overdue {
-                    let group = sender.refill.outages.find(bucket, |own| own.consent.peers.contains(&writer.site));
+                    let group = sender.refill.outages.find(&bucket, |own| own.consent.peers.contains(&writer.site));
                     let holdup = holdups.entry(writer.peer).or_default();
                     holdup.buckets.push(bucket.clone());
                     holdup.is_silent = is_silent;
@@ -116,10 +141,44 @@ impl LifecycleSources {
                     }
                 }
             }
-            receipts.insert(bucket.clone(), lowest.map_or(Receipt::NoSources, Receipt::Until));
+            receipts.insert(bucket, lowest.map_or(Receipt::NoSources, Receipt::Until));
         }
-        *self.conditions.lock() = holdups.iter().map(|(peer, holdup)| holdup.condition(peer)).collect();
+        *self.conditions.lock() = holdups.iter().map(|(peer, holdup)| holdup.condition(peer, is_full)).collect();
         receipts
+    }
+
+    /// Exchanges offers for a limited time, and returns the exchanges that have not succeeded. Their order is random, so that
+    /// those which hang do not keep the others out for long.
+    async fn exchange_offers(&self, mut missing: HashSet<Exchange>) -> HashSet<Exchange> {
+        let mut calls = Vec::new();
+        for (peer, bucket) in missing.clone() {
+            let offers = self.offers.clone();
+            let call = async move {
+                let result = offers.refresh(&peer, &bucket).await;
+                result.is_ok().then_some((peer, bucket))
+            };
+            calls.push(call.boxed());
+        }
+
+        let mut results = stream::iter(calls).buffer_unordered(OFFERS_AT_ONCE).boxed();
+        let collect = async {
+            while let Some(result) = results.next().await {
+                if let Some(done) = result {
+                    missing.remove(&done);
+                }
+            }
+        };
+        _ = timeout(OFFERS_MAX, collect).await;
+        missing
+    }
+
+    fn sources_of(&self, bucket: &str) -> Vec<Source> {
+        let source = |writer: Writer| {
+            let heard = self.received.heard(&writer.site);
+            let until = self.received_until(&writer, &heard, bucket)?;
+            Some(Source { writer, is_silent: matches!(heard.answer, Answer::Silent), until })
+        };
+        self.writers(bucket).into_iter().filter_map(source).collect()
     }
 
     fn writers(&self, bucket: &str) -> Vec<Writer> {
@@ -146,7 +205,7 @@ impl LifecycleSources {
         let is_bound = sender.members.binding(peer, bucket).is_some_and(|binding| binding.receives);
         let objects = objects_until(figure.as_ref().map(|it| &it.table), bucket, is_bound, writer.is_two_way)?;
 
-        // Only an exchange of settings has a time. Offers follow a change at once, and the store's second round allows for them.
+        // Only an exchange of settings has a time. Offers are exchanged at the end of each round.
         if !sender.members.shares_expiry(peer, bucket) {
             return Some(objects);
         }
@@ -162,6 +221,20 @@ impl LifecycleSources {
         });
         Some(compared_at.flatten().map_or(objects, |at| objects.min(at)))
     }
+}
+
+/// Lists the offers that a round needs before it ends. They are exchanged last, so that a peer which is down causes no calls.
+fn due_exchanges(bucket: &str, found: &[Source], round_until: u64) -> Vec<Exchange> {
+    if found.iter().any(|source| source.until < round_until) {
+        return Vec::new();
+    }
+    let two_way = found.iter().filter(|source| source.writer.is_two_way);
+    two_way.map(|source| (source.writer.peer.clone(), bucket.to_owned())).collect()
+}
+
+/// Returns how long a wait goes unreported. A full site can neither take the changes nor free space, so it does not recover.
+fn grace_millis(is_silent: bool, is_full: bool) -> u64 {
+    if is_silent || is_full { SILENT_GRACE_MILLIS } else { BEHIND_GRACE_MILLIS }
 }
 
 /// Returns until when this site has a peer's changes to the objects of a bucket, which is 0 if that is unknown. Returns `None`
@@ -184,9 +257,10 @@ fn objects_until(table: Option<&Table>, bucket: &str, is_bound: bool, is_two_way
 }
 
 impl Holdup {
-    fn condition(&self, peer: &str) -> Condition {
+    fn condition(&self, peer: &str, is_full: bool) -> Condition {
         let remove = format!("isthmus peer remove {}", shell_word(peer));
         let remedy = match &self.member {
+            _ if !self.is_silent && is_full => "this site is too full to take them, so add or free space".to_owned(),
             _ if !self.is_silent => format!("run isthmus status at {peer}"),
             Some(site) => format!("if it is lost, run: isthmus failover force --lost {site}, or {remove}"),
             None => format!("if it is lost, run: {remove}"),
@@ -215,6 +289,24 @@ mod tests {
         assert_eq!(until(Some((None, Cause::Pending))), Some(0));
         assert_eq!(until(Some((Some(30), Cause::Disconnected))), Some(0));
         assert_eq!(until(Some((None, Cause::Conflict))), None);
+    }
+
+    #[test]
+    fn a_round_needs_the_offers_of_two_way_peers_once_all_objects_have_arrived() {
+        let source = |peer: &str, is_two_way: bool, until: u64| Source {
+            writer: Writer { peer: peer.into(), site: peer.into(), is_two_way },
+            is_silent: false,
+            until,
+        };
+        let found = [source("fra", true, 30), source("ams", false, 20)];
+        assert_eq!(due_exchanges("logs", &found, 20), [("fra".to_owned(), "logs".to_owned())]);
+        assert!(due_exchanges("logs", &found, 21).is_empty());
+    }
+
+    #[test]
+    fn a_full_site_reports_its_wait_as_soon_as_one_for_a_silent_peer() {
+        assert_eq!(grace_millis(false, true), grace_millis(true, false));
+        assert!(grace_millis(false, true) < grace_millis(false, false));
     }
 
     #[test]
