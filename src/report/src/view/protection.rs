@@ -45,7 +45,7 @@ impl Gaps {
 
 /// Names the replicated buckets whose old versions only a lifecycle rule would remove, unless they are known to have none.
 ///
-/// A window without a time limit keeps everything on purpose, and would keep what such a rule expires.
+/// A window without a time limit keeps everything on purpose.
 pub fn growing_buckets(sites: &SitesReport) -> Vec<String> {
     let RecoverableReport { buckets, space, .. } = &sites.recoverable;
     let without_old = space.iter().flatten().filter(|it| it.old.is_some_and(|old| old.count == 0));

@@ -270,14 +270,21 @@ impl Windows {
         let notes = self.writer.feed.notes().await?;
         let window_millis = self.window_millis(name).await?;
         loop {
+            let mut incomplete_until: Option<u64> = None;
             let has_expired = |kept: &Kept| {
                 let is_needed = kept.is_within_window(window_millis, now) || is_unsent(notes, kept);
                 if is_needed {
                     pass.needed.insert(kept.bucket());
+                } else if kept.is_limited {
+                    incomplete_until = incomplete_until.max(Some(kept.since_millis));
                 }
                 !is_needed
             };
             let (expired, next) = self.select(name, pass.next.take(), has_expired).await?;
+            if let Some(millis) = incomplete_until {
+                // The window still covers that time. This comes first, so that the history never counts as complete when it is not.
+                self.buckets.note_shadow(name, millis).await?;
+            }
             self.free_all(&expired).await?;
             pass.next = next;
 

@@ -279,6 +279,42 @@ async fn a_scan_waits_for_the_sources_of_its_bucket_even_after_a_restart_without
 }
 
 #[tokio::test]
+async fn a_window_without_a_time_limit_frees_only_what_the_sites_own_rule_has_expired() {
+    use crate::metadata::bucket::state::Sharing;
+    use storage_core::shared_buckets::UNLIMITED_DAYS;
+
+    let (fra, ams) = (Dated::new("fra", Versioning::Enabled).await, Dated::new("ams", Versioning::Enabled).await);
+    let held = ams.objects.buckets.stored_bucket("bucket").await.expect("R");
+    let mut sharing = Sharing::alone(&held.bucket);
+    sharing.set_recovery(Some(UNLIMITED_DAYS), Hlc::from_millis(NOON));
+    ams.objects.buckets.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)).await.expect("W");
+
+    fra.put("logs/a").await;
+    let deleted = fra.put("data/a").await;
+    fra.send_all(&ams).await;
+    ams.set_rules(&format!("{LOGS}{PURGE}")).await;
+    fra.clock.set(NOON + DAY);
+    ams.clock.set(NOON + DAY);
+    fra.put("logs/a").await;
+    fra.send_all(&ams).await;
+    let purges = Stamp::new(Hlc::from_millis(NOON + DAY), Origin::new("fra")).into();
+    ams.objects.replicas.apply("bucket", Version { purges, ..deleted }, None, None).await.expect("W");
+    assert_eq!(ams.on_day(5).await.purged, 1);
+
+    let windows = crate::background::recovery_window::Windows::new(
+        ams.objects.sets.clone(),
+        ams.objects.buckets.clone(),
+        ams.objects.writer.clone(),
+    );
+    for (day, versions, is_complete) in [(34, 2, true), (36, 1, false), (400, 1, false)] {
+        ams.on_day(day).await;
+        ams.objects.sets.settle_bucket(storage_model::record::BucketId::shadow_of("bucket")).await;
+        assert_eq!(windows.usage().await.expect("R")[0].versions, versions, "day {day}");
+        assert_eq!(ams.objects.reader.past_bucket("bucket", NOON + DAY / 2).await.is_ok(), is_complete, "day {day}");
+    }
+}
+
+#[tokio::test]
 async fn what_is_held_or_retained_waits() {
     let site = Dated::new("ams", Versioning::Enabled).await;
     site.objects.buckets.set_lock("bucket", BucketLock::default()).await.expect("W");

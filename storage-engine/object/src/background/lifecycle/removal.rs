@@ -13,7 +13,7 @@ use crate::request::writer::{Keeping, VersionWriter};
 use crate::set::ballot::{NewId, RecordDraft, Test};
 use crate::set::blob::BlobSet;
 use crate::set::resolve::newest;
-use crate::{Bucket, Error, Versioning};
+use crate::{Bucket, DocumentKind, Error, Versioning};
 use parking_lot::Mutex;
 use storage_core::lifecycle::{Due, Fate, Lifecycle};
 use storage_core::worker;
@@ -81,13 +81,10 @@ impl Remover<'_> {
         floors: &Floors,
         due: &'d Due,
     ) -> (&'d Due, Removed) {
-        // A noncurrent version is due so many days after the midnight that follows its successor.
-        let days = due.rule.and_then(|rule| rules.rules[rule].noncurrent).map_or(0, |limit| limit.days);
-        let hidden_by = Hlc::from_millis(due.at.millis().saturating_sub(u64::from(days) * DAY_MILLIS));
-        // No other site may destroy at once what this one has kept for long.
-        let is_from_peer = due.rule.is_some_and(|rule| rules.rules[rule].is_from_peer);
-        let keeping = if is_from_peer { Keeping::FromNow } else { Keeping::SinceHidden(hidden_by) };
-        let removed = self.try_to_remove(bucket, rules, floors, due, keeping).await;
+        let removed = match self.keeping(bucket, rules, due).await {
+            Ok(keeping) => self.try_to_remove(bucket, rules, floors, due, keeping).await,
+            Err(error) => Err(error),
+        };
         let removed = removed.or_else(Removed::after).unwrap_or_else(|err| {
             worker::fail(
                 "Expiration of a version failed and will be retried.",
@@ -96,6 +93,29 @@ impl Remover<'_> {
             Removed::Failed
         });
         (due, removed)
+    }
+
+    /// Decides how the recovery window keeps a version that is due.
+    async fn keeping(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due) -> Result<Keeping, Error> {
+        // No other site may destroy at once what this one has kept for long.
+        let rule = due.rule.map(|rule| &rules.rules[rule]);
+        if rule.is_some_and(|rule| rule.is_from_peer) {
+            return Ok(Keeping::FromNow);
+        }
+
+        // A noncurrent version is due so many days after the midnight that follows its successor.
+        let days = rule.and_then(|rule| rule.noncurrent).map_or(0, |limit| limit.days);
+        let hidden_by = Hlc::from_millis(due.at.millis().saturating_sub(u64::from(days) * DAY_MILLIS));
+        let window = self.writer.buckets.recovery_window(&bucket.name).await?;
+        let is_unlimited = window.is_some_and(|window| window.is_unlimited());
+        if rule.is_none() || !is_unlimited {
+            return Ok(Keeping::SinceHidden(hidden_by));
+        }
+
+        // A configuration that the source has copied here must not limit what its backup keeps.
+        let document = self.writer.buckets.bucket_document_of(bucket, DocumentKind::Lifecycle).await?;
+        let is_own = document.is_some_and(|it| it.stamp.origin == self.writer.origin);
+        Ok(if is_own { Keeping::ByOwnRule(hidden_by) } else { Keeping::SinceHidden(hidden_by) })
     }
 
     pub(super) async fn try_to_remove(
@@ -121,7 +141,8 @@ impl Remover<'_> {
             }
             Fate::Expire => {
                 id = VersionId::NULL;
-                self.delete_unversioned(bucket, rules, due).await?
+                let keeping = if matches!(keeping, Keeping::ByOwnRule(_)) { keeping } else { Keeping::FromNow };
+                self.delete_unversioned(bucket, rules, due, keeping).await?
             }
             _ if due.version.id.is_null() => self.purge_null_due(bucket, rules, due, keeping).await?,
             _ => self.purge_due(bucket, rules, due, keeping).await?,
@@ -193,7 +214,13 @@ impl Remover<'_> {
 
     /// Deletes the latest version as a client would: permanently without versioning, or with a null delete marker if
     /// versioning is suspended.
-    async fn delete_unversioned(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
+    async fn delete_unversioned(
+        &self,
+        bucket: &Bucket,
+        rules: &Lifecycle,
+        due: &Due,
+        keeping: Keeping,
+    ) -> Result<Removed, Error> {
         let key = due.version.key.as_str();
         let make = |hlc: Hlc, version_id, base| {
             let mut version = marker(key, Order { hlc, origin: self.writer.origin.clone(), version_id }, base);
@@ -210,7 +237,7 @@ impl Remover<'_> {
             if is_due { Ok(()) } else { Err(Error::PreconditionFailed(RACE)) }
         };
         let draft = draft(bucket.id, key, NewId::Null, &make, &test);
-        self.writer.replace_null(bucket, draft, Origin::lifecycle(), Keeping::FromNow).await?;
+        self.writer.replace_null(bucket, draft, Origin::lifecycle(), keeping).await?;
         Ok(Removed::Expired)
     }
 

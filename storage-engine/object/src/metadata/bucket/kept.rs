@@ -3,9 +3,11 @@
 //! A kept record is a live record in the shadow bucket. It has the key, the date and the blobs of the removed version.
 //! Everything else is a [`Kept`] in the place of its ACL, where the last writer wins, so a repeated delete can renew it.
 use super::past::Entry;
+use super::state::DAY_MILLIS;
 use crate::Error;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use storage_core::shared_buckets::UNLIMITED_DAYS;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{AccessList, Birth, Order, Stamp, Version, VersionId, VersionKind};
 use uuid::Uuid;
@@ -23,6 +25,9 @@ pub(crate) struct Kept {
     /// other site can influence it.
     pub(crate) since_millis: u64,
     pub(crate) until_millis: u64,
+    /// Whether a window without a time limit lets the record expire, because this site's own lifecycle rule removed the version.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_limited: bool,
 }
 
 impl Kept {
@@ -38,6 +43,8 @@ impl Kept {
 
     /// Whether the record must stay. A window that was lengthened also covers what the shorter one had kept.
     pub(crate) fn is_within_window(&self, present_millis: u64, now_millis: u64) -> bool {
+        let is_exempt = self.is_limited && present_millis == u64::from(UNLIMITED_DAYS) * DAY_MILLIS;
+        let present_millis = if is_exempt { 0 } else { present_millis };
         let had_window = self.until_millis > 0;
         had_window && self.until_millis.max(self.since_millis + present_millis) > now_millis
     }

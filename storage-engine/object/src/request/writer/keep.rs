@@ -4,12 +4,13 @@
 use super::VersionWriter;
 use crate::metadata::bucket::kept::{Kept, kept_ids};
 use crate::metadata::bucket::past::Entry;
-use crate::metadata::bucket::state::RecoveryWindow;
+use crate::metadata::bucket::state::{DAY_MILLIS, RecoveryWindow};
 use crate::set::ballot::{NewId, RecordDraft};
 use crate::set::blob::BlobSet;
 use crate::set::union::order;
 use crate::{Bucket, Error};
 use futures::FutureExt;
+use storage_core::shared_buckets::DEFAULT_DAYS;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Birth, Hlc, Stamp, Version, VersionId};
 
@@ -23,6 +24,9 @@ pub(crate) enum Keeping {
     /// The window counts from when the version stopped being current, because it has been recoverable since. A newer
     /// version has about this timestamp.
     SinceHidden(Hlc),
+    /// Like `SinceHidden`, except that a window without a time limit keeps the version only for the default length, because a
+    /// lifecycle rule of this site has expired it.
+    ByOwnRule(Hlc),
     /// The version is not kept, because an administrator is freeing it.
     Never,
 }
@@ -33,6 +37,8 @@ enum KeptSince {
     Now,
     /// When this store got the version that hides the kept one, in Unix milliseconds.
     Hidden(u64),
+    /// Like `Hidden`, but the record stays only for the default length from now on.
+    Limited(u64),
 }
 
 impl VersionWriter {
@@ -141,8 +147,8 @@ impl VersionWriter {
     ) -> Result<Option<KeptSince>, Error> {
         let (window, hidden_by) = match (window, keeping) {
             (_, Keeping::Never) => return Ok(None),
-            (_, Keeping::FromNow) | (None, Keeping::SinceHidden(_)) => return Ok(Some(KeptSince::Now)),
-            (Some(window), Keeping::SinceHidden(hidden_by)) => (window, hidden_by),
+            (_, Keeping::FromNow) | (None, _) => return Ok(Some(KeptSince::Now)),
+            (Some(window), Keeping::SinceHidden(hidden_by) | Keeping::ByOwnRule(hidden_by)) => (window, hidden_by),
         };
 
         // Only the time at which this store got a newer version counts, because a peer chooses the dates.
@@ -157,6 +163,10 @@ impl VersionWriter {
             if has_window_passed {
                 return Ok(None);
             }
+        }
+
+        if window.is_unlimited() && matches!(keeping, Keeping::ByOwnRule(_)) {
+            return Ok(Some(KeptSince::Limited(hidden_millis.unwrap_or_else(|| self.sets.clock.present().millis()))));
         }
         Ok(Some(hidden_millis.map_or(KeptSince::Now, KeptSince::Hidden)))
     }
@@ -191,11 +201,16 @@ impl VersionWriter {
 
         let since_millis = match since {
             KeptSince::Now => now,
-            KeptSince::Hidden(millis) => millis.min(now),
+            KeptSince::Hidden(millis) | KeptSince::Limited(millis) => millis.min(now),
         };
-        // Without a window, only the before-image keeps the record.
-        let until_millis = window.map_or(0, |window| since_millis + window.millis());
-        let mut kept = Kept { entry, bucket: bucket.id.0.as_u128(), since_millis, until_millis };
+        let is_limited = matches!(since, KeptSince::Limited(_));
+        let until_millis = match window {
+            // Only the before-image keeps the record.
+            None => 0,
+            Some(_) if is_limited => now + u64::from(DEFAULT_DAYS) * DAY_MILLIS,
+            Some(window) => since_millis + window.millis(),
+        };
+        let mut kept = Kept { entry, bucket: bucket.id.0.as_u128(), since_millis, until_millis, is_limited };
 
         let shadow = BucketId::shadow_of(&bucket.name);
         for id in kept_ids(kept.entry.source_id()) {

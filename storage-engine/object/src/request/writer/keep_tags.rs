@@ -32,8 +32,13 @@ impl VersionWriter {
         let version = Version { tags: None, access: None, ..live.version.clone() };
         let entry = Entry { version, removed_millis: Some(live.date()), has_data: false, ..live };
         let now = self.sets.clock.now_millis();
-        let mut kept =
-            Kept { entry, bucket: bucket.id.0.as_u128(), since_millis: now, until_millis: now + window.millis() };
+        let mut kept = Kept {
+            entry,
+            bucket: bucket.id.0.as_u128(),
+            since_millis: now,
+            until_millis: now + window.millis(),
+            is_limited: false,
+        };
         kept.entry.earlier_tags.push(replaced);
 
         let shadow = BucketId::shadow_of(&bucket.name);
