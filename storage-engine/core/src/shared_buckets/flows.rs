@@ -64,12 +64,25 @@ impl Flows {
     ///
     /// A site that receives a bucket without sending it back is its backup, so it keeps everything.
     pub fn default_days(&self, bucket: &str, is_versioned: bool, shared: &[(&str, Consent)]) -> Option<u32> {
+        self.default_days_after(None, bucket, is_versioned, shared)
+    }
+
+    /// Like [`Self::default_days`], for a bucket whose default window has been `earlier`. Only a two-way partner ends a window
+    /// without a time limit, so that a relay stays a backup when its source is removed.
+    pub fn default_days_after(
+        &self,
+        earlier: Option<u32>,
+        bucket: &str,
+        is_versioned: bool,
+        shared: &[(&str, Consent)],
+    ) -> Option<u32> {
+        let of_sender = if earlier == Some(UNLIMITED_DAYS) { UNLIMITED_DAYS } else { DEFAULT_DAYS };
         let mut days = None;
         for peer in self.peers.keys().map(String::as_str).chain(shared.iter().map(|(peer, _)| *peer)) {
             let scope = shared.iter().find(|(name, _)| *name == peer).map(|(_, it)| *it).unwrap_or_default();
             match self.directions(peer, bucket, is_versioned, scope) {
                 (true, true) => return Some(DEFAULT_DAYS),
-                (true, false) => days = days.or(Some(DEFAULT_DAYS)),
+                (true, false) => days = days.or(Some(of_sender)),
                 (false, true) => days = Some(UNLIMITED_DAYS),
                 (false, false) => {}
             }
@@ -104,6 +117,18 @@ mod tests {
         ] {
             assert_eq!(flows().default_days(bucket, true, &[]), days, "{bucket}");
         }
+    }
+
+    #[test]
+    fn a_relay_has_no_time_limit_after_its_source_is_removed_until_it_gets_a_two_way_partner() {
+        let mut later = flows();
+        later.peers.remove("ams");
+        let days =
+            |earlier, shared: &[(&str, Consent)]| later.default_days_after(Some(earlier), "relayed", true, shared);
+        assert_eq!(days(UNLIMITED_DAYS, &[]), Some(UNLIMITED_DAYS));
+        assert_eq!(days(DEFAULT_DAYS, &[]), Some(DEFAULT_DAYS));
+        let receives = Consent { receives: true, ..Consent::default() };
+        assert_eq!(days(UNLIMITED_DAYS, &[("waw", receives)]), Some(DEFAULT_DAYS));
     }
 
     #[test]

@@ -130,7 +130,10 @@ impl Case {
 
         let consents = Vec::from_iter(scopes.iter().map(|(peer, scope)| (*peer, scope.consent())));
         let is_versioned = bucket.versioning == Versioning::Enabled;
-        let of_flows = self.flows.as_ref().and_then(|flows| flows.default_days(&bucket.name, is_versioned, &consents));
+        let of_flows = self
+            .flows
+            .as_ref()
+            .and_then(|flows| flows.default_days_after(subject.default_days, &bucket.name, is_versioned, &consents));
         self.windows.effective(Subject {
             saved_class_window: class_terms(&self.classes, shared).and_then(|class| class.window.as_ref()),
             is_replicated: of_flows.is_some(),
