@@ -53,6 +53,8 @@ pub enum SkipCause {
     Operator,
     /// The peer cannot take the version, which has been deleted since. Its retry sends only the delete.
     Deleted,
+    /// The version is a delete, and the peer's grant refuses deletes.
+    RefusedDelete,
 }
 
 impl SkipCause {
@@ -61,6 +63,7 @@ impl SkipCause {
         match self {
             SkipCause::Operator => "skipped by an operator, and now sent out of order",
             SkipCause::Deleted => "deleted before the peer could take it",
+            SkipCause::RefusedDelete => "the peer's inbound entry does not allow deletes",
         }
     }
 }

@@ -57,6 +57,13 @@ impl Why {
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Why { reason, message: message.into() }
     }
+
+    /// Whether the peer's grant covers the key, but refuses deletes. Peers of release 0.4.0 say that only in the message.
+    pub fn is_refused_delete(&self) -> bool {
+        const PHRASES: [&str; 3] =
+            ["does not allow deletes", "takes no permanent deletes", "does not allow versionDeletes"];
+        self.reason == Reason::Grant && PHRASES.iter().any(|phrase| self.message.contains(phrase))
+    }
 }
 
 impl fmt::Display for Why {

@@ -23,7 +23,7 @@ pub struct Facts<'a> {
     pub relayed: bool,
 }
 
-/// Why a peer's request was denied.
+/// Why a peer's request was denied. A sender recognizes a refused delete by its text, in `Why::is_refused_delete`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The peer is suspended at this site, and may retry later.
@@ -296,5 +296,14 @@ mod tests {
     fn a_suspended_peer_is_told_to_come_back() {
         let p = PeerDoc { suspend: true, ..peer(vec![grant(&[])]) };
         assert!(may(&p, &PUT).unwrap_err().is_retryable());
+    }
+
+    #[test]
+    fn a_sender_tells_a_refused_delete_from_a_missing_grant() {
+        use isthmus_link::{Reason, Why};
+        let is_delete = |refusal: Refusal| Why::new(Reason::Grant, refusal.to_string()).is_refused_delete();
+        assert!(is_delete(Refusal::Deletes { bucket: "b".into() }));
+        assert!(is_delete(Refusal::VersionDeletes { bucket: "b".into() }));
+        assert!(!is_delete(Refusal::Bucket { bucket: "b".into() }));
     }
 }

@@ -199,6 +199,13 @@ impl Machine {
         if planted::has(Planted::CursorPastFailed) {
             return self.on_staged(number, Outcome::Superseded);
         }
+
+        // A grant refuses deletes on purpose, so waiting would hold back the bucket for ever.
+        let is_refused_delete = matches!(failure, Failure::Refused(why) if why.is_refused_delete());
+        if is_refused_delete && self.skip_all(now, vec![number], SkipCause::RefusedDelete) > 0 {
+            return;
+        }
+
         let item = &self.sequence.get(number).item;
         let id = item.row_id();
         let changed = (item.change.pending_since, item.bytes(), item.change.traceparent.clone());

@@ -146,6 +146,19 @@ fn a_parked_version_blocks_for_days_until_it_is_skipped() {
 }
 
 #[test]
+fn a_delete_that_the_grant_refuses_does_not_hold_back_later_changes() {
+    let mut link = staging(settings());
+    let sent = pushes(&link.step(10, changed(1..=2)));
+    let failure = Failure::Refused(why("the inbound entry for bucket b does not allow deletes"));
+    link.step(11, Event::PushFailed { id: sent[0], failure });
+    link.step(12, applied(sent[1]));
+
+    publish(&mut link, 13, 2);
+    assert_eq!((link.take_published(), link.blocking_error()), (1, None));
+    assert_eq!(link.order_state().unwrap().disorder, Some(Disorder::Skipped));
+}
+
+#[test]
 fn a_transfer_that_was_skipped_on_its_way_does_not_count_as_delivered() {
     let mut link = staging(settings());
     let huge = pushes(&link.step(10, changed(1..=2)))[0];

@@ -247,6 +247,8 @@ impl RunningLink<'_> {
                 }
             }
             SkipCause::Deleted => self.warn_of_skipped(versions),
+            // The refusal is reported like that of any other version.
+            SkipCause::RefusedDelete => {}
         }
     }
 
