@@ -187,9 +187,16 @@ impl Route {
         }
         let turn = self.limits.copies.turn(&version).await;
         if let Some(courier) = &self.limits.courier
-            && !Box::pin(courier.clear(connection, &self.bucket, &self.peer_bucket)).await
+            && let Err(failure) = Box::pin(courier.clear(connection, &self.bucket, &self.peer_bucket)).await
         {
-            return Pushed::Failed(Failure::PeerGone);
+            // A member may have yet to create a shared bucket. Its report says so, and that does not count as an attempt.
+            if let Some(clearance) = &self.limits.clearance
+                && clearance.applies(&self.id, &self.bucket)
+                && !Box::pin(clearance.wait(&self.id, &self.bucket)).await
+            {
+                return Pushed::Failed(Failure::PeerGone);
+            }
+            return Pushed::Failed(failure);
         }
         if let Some(clearance) = &self.limits.clearance
             && clearance.applies(&self.id, &self.bucket)
