@@ -65,7 +65,7 @@ def ask(world: World, question: Question) -> Answer:
     answer = question.site.ask(question.command)
     lasting = before and before & _visible_differences(world, question)
     unexplained = {difference for difference in lasting if not difference.is_allowed}
-    for verdicts, evidence in ((SAME, lasting), (("WITHHELD", "RESTORED"), unexplained)):
+    for verdicts, evidence in ((SAME, lasting), (("ARCHIVED", "RESTORED"), unexplained)):
         for verdict in verdicts:
             if evidence and answer.lines(verdict):
                 raise Violation(f"the verdict {verdict} is wrong:{_listed(evidence)}\n{answer}")
@@ -73,11 +73,14 @@ def ask(world: World, question: Question) -> Answer:
 
 
 def check_final(world: World, question: Question, answer: Answer) -> None:
-    """Checks the verdict on two sites that have caught up. It exits with 0 only if clients read the same at both."""
+    """Checks the verdict on two sites that have caught up. It must count the objects that clients read differently."""
     if found := differences(world, question):
-        counted = re.match(r"(?:WITHHELD|DIFFERENT)  .*?(\d+) objects? differ", answer.text)
-        is_right = answer.code == 1 and counted and int(counted[1]) == len(found)
-        expect(is_right, f"expected the exit code 1, and the number of these objects:{_listed(found)}\n{answer}")
+        is_archived = question.peer is world.archive and all(difference.is_allowed for difference in found)
+        verdict, code = verdict_on_differences(question.command, is_archived)
+        counted = re.search(r"(\d+) objects? differ", "\n".join(answer.lines(verdict)))
+        is_right = answer.code == code and counted and int(counted[1]) == len(found)
+        expected = f"{verdict}, the exit code {code}, and the number of these objects"
+        expect(is_right, f"expected {expected}:{_listed(found)}\n{answer}")
         return
 
     codes = (0, 1) if question.counts_versions and _lacks_versions(question) else (0,)
@@ -85,6 +88,15 @@ def check_final(world: World, question: Question, answer: Answer) -> None:
     shares_accounts = world.way is JOIN and not world.has_external_store
     good = SAME if shares_accounts else (*SAME, "NOTHING")
     expect(answer.code in codes and any(map(answer.lines, good)), f"clients read the same, but {answer}")
+
+
+def verdict_on_differences(command: str, is_archived: bool) -> tuple[str, int]:
+    """Returns the verdict and the exit code. `is_archived` means that an archive only keeps what has expired."""
+    words = command.split()
+    is_setup = words[0] == "replicate"
+    if not is_archived:
+        return "PARTIAL" if is_setup else "DIFFERENT", 1
+    return "SENT" if is_setup else "ARCHIVED", 1 if "--strict" in words else 0
 
 
 def _lacks_versions(question: Question) -> bool:
