@@ -202,6 +202,15 @@ impl Expirer {
             }
         }
         self.lifecycles.waiting.forget_others();
+        if let Some(bucket) = self.lifecycles.waiting.abandoned(self.sets.clock.now_millis()) {
+            has_failed = true;
+            worker::fail(
+                "Nothing expires in the buckets that peers write to, because no replicator is running.",
+                format_args!(
+                    "bucket {bucket} waits for the replicator; start it, and if replication has ended, remove its peers"
+                ),
+            );
+        }
         is_busy |= Box::pin(self.windows.expire(turn)).await?;
         if let Some(pass) = pass.filter(|_| !(is_busy || is_behind || has_failed)) {
             let last_scan_ended = self.passes.lock().values().filter_map(|scan| scan.ended_millis).max();

@@ -11,6 +11,8 @@ use tokio::time::Instant;
 
 /// A replicator that has not asked for this long is down, or is of a release that never asks.
 pub(super) const SILENCE_MAX: Duration = Duration::from_mins(1);
+/// How long a scan waits before a silent replicator is reported. A restart or an upgrade takes less.
+const REPORT_AFTER_MILLIS: u64 = 3_600_000;
 
 /// The scans that wait for the sources of their buckets.
 #[derive(Default)]
@@ -88,6 +90,18 @@ impl WaitingScans {
         scan.horizon_millis.is_none()
     }
 
+    /// Returns a bucket whose scan has waited for long, if no replicator is there to end the wait.
+    pub(super) fn abandoned(&self, now_millis: u64) -> Option<String> {
+        let state = self.state.lock();
+        if state.asked_at.is_some_and(|at| at.elapsed() < SILENCE_MAX) {
+            return None;
+        }
+        let is_overdue = |scan: &WaitingScan| {
+            scan.horizon_millis.is_none() && now_millis.saturating_sub(scan.wait.since_millis) >= REPORT_AFTER_MILLIS
+        };
+        state.by_bucket.iter().find(|(_, scan)| is_overdue(scan)).map(|(bucket, _)| bucket.clone())
+    }
+
     /// Forgets the scans that have not been due since the last call, because their rules or buckets are gone.
     pub(super) fn forget_others(&self) {
         self.state.lock().by_bucket.retain(|_, scan| std::mem::take(&mut scan.is_due));
@@ -114,5 +128,22 @@ impl Lifecycles {
             }
         }
         waits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_wait_is_reported_only_without_a_replicator() {
+        let scans = WaitingScans::default();
+        let scan = DueScan { bucket: "photos", due_millis: 0, had_sources: true };
+        assert_eq!(scans.clear(&scan, false, 0).horizon_millis, None);
+        assert_eq!(scans.abandoned(REPORT_AFTER_MILLIS - 1), None);
+        assert_eq!(scans.abandoned(REPORT_AFTER_MILLIS).as_deref(), Some("photos"));
+
+        scans.state.lock().asked_at = Some(Instant::now());
+        assert_eq!(scans.abandoned(REPORT_AFTER_MILLIS), None);
     }
 }
