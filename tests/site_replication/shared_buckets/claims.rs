@@ -39,6 +39,7 @@ fn declaring(settings: Declared) -> Claim {
 fn revision(number: u32) -> Claim {
     declaring(Declared {
         versioning: Some(true),
+        requests_versioning: true,
         object_lock: true,
         retention: Some(Retention { is_compliance: false, days: number }),
         encryption: Some(number == 1),
