@@ -200,7 +200,9 @@ spec:
                 format: int64
                 type: integer
               result:
-                description: "Outcome of the job: Consistent, Divergent, Repaired, Backfilled, or Withheld if only unreplicated deletes differ."
+                description: |-
+                  Outcome of the job: Consistent, Divergent, Repaired, Backfilled, or Archived if a one-way peer only has more
+                  because it keeps expired objects.
                 type: string
               samples:
                 description: Examples of the differences found.

@@ -69,46 +69,26 @@ spec:
                 pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                 type: string
               brake:
-                default:
-                  minVersions: 10000
-                  percent: 50
-                  window: 10m
-                description: |-
-                  Thresholds at which mass deletes are held back until an operator releases them. Lifecycle expirations do not
-                  count. No effect if replicate.deleteMarkers is Disabled.
+                description: No effect; remove it.
                 properties:
                   minVersions:
-                    default: 10000
-                    description: "Minimum number of deletes within the window to engage the brake. Default: 10000."
+                    description: No effect; remove it.
                     format: int64
-                    minimum: 1.0
                     type: integer
                   percent:
-                    default: 50
-                    description: "Percentage of the bucket's versions, or of its current objects, that must be deleted within the window to engage the brake. Default: 50."
+                    description: No effect; remove it.
                     format: int32
-                    maximum: 100.0
-                    minimum: 1.0
                     type: integer
                   window:
-                    default: 10m
-                    description: "Period over which deletes are counted, from 1s to 24h. Default: 10m."
+                    description: No effect; remove it.
                     maxLength: 24
                     pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                     type: string
-                    x-kubernetes-validations:
-                    - message: window must be between 1s and 24h
-                      rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
                 type: object
               brakeRelease:
-                default: 0
-                description: "Increase this counter to replicate the deletes that the brake currently holds. It cannot decrease. Default: 0."
+                description: No effect; remove it.
                 format: int64
-                minimum: 0.0
                 type: integer
-                x-kubernetes-validations:
-                - message: brakeRelease cannot decrease
-                  rule: self >= oldSelf
               bucket:
                 description: >-
                   Local bucket to replicate. It must have versioning enabled, unless its source
@@ -199,9 +179,7 @@ spec:
                 - All
                 type: string
               holdRecoverableDeletes:
-                description: |-
-                  Whether the brake holds mass deletes even if the local bucket that the rule sends has a recovery window. Otherwise
-                  they only raise an alert. Default: true if the brake's thresholds were changed.
+                description: No effect; remove it.
                 type: boolean
               kmsKey:
                 description: "Encrypts new replicas with this SSE-KMS key: its ID or ARN at a Peer of type S3, or the name of a local master key for a rule with a source. Default: the destination bucket's default encryption."
@@ -219,18 +197,17 @@ spec:
                 - ActiveActive
                 type: string
               orderWithWindow:
-                description: |-
-                  Whether recoveryWindow selects CommitOrder. Default: true, unless the rule is synchronous, a destination cannot publish
-                  changes in batches, or a SiteReplication without peers chooses the bucket's ordering.
+                description: "Use ordering instead. The value false means PerKey, and true with a recoveryWindow means CommitOrder. Default: none."
                 type: boolean
               ordering:
-                default: None
                 description: |-
-                  None preserves order only within each key. With CommitOrder, a client that sees a write at the peer also sees
-                  every write that was acknowledged before it began, such as the data of a backup. Default: None.
+                  With CommitOrder, a client that sees a write at the peer also sees every write that was acknowledged before it began,
+                  such as the data of a backup. PerKey preserves order only within each key. None means the default. Default: the site's
+                  choice for the bucket, or else CommitOrder between bundled stores unless the rule is synchronous.
                 enum:
                 - None
                 - CommitOrder
+                - PerKey
                 type: string
               priority:
                 default: 0
@@ -262,11 +239,9 @@ spec:
                   rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
               recoveryWindow:
                 description: |-
-                  How many days this site can restore whatever was overwritten, deleted or expired in the bucket, such as `30d`, or
-                  `inherit` for the window that the bucket already has. The rule then sends in commit order, and sends permanent
-                  deletes while every destination has a window and accepts them, although ordering and replicate.versionDeletes have
-                  their defaults. With mode ActiveActive, it accepts those of its destinations too. Versions expire that long after they
-                  become noncurrent, except for those that already were. Default: the rule ignores any window.
+                  How many days this site can restore whatever was overwritten, deleted or expired in the bucket, such as `30d`. Unless
+                  anybody has asked for versioning, versions expire that long after they become noncurrent, except for those that already
+                  were. `inherit` means the default. Default: the window of the site, or else 30 days.
                 maxLength: 7
                 pattern: ^([1-9][0-9]{0,4}d|inherit)$
                 type: string
@@ -277,13 +252,12 @@ spec:
                   existingObjects: Enabled
                   objectLock: Enabled
                   tags: Enabled
-                  versionDeletes: Disabled
                 description: The kinds of changes to replicate.
                 properties:
                   bucketDocuments:
                     default: Disabled
                     description: |-
-                      Replicates the bucket's lifecycle, tag and CORS configuration; the last write wins. Policies need a
+                      Replicates the bucket's lifecycle, tag and CORS configuration; the last write wins. Allow statements need a
                       SiteReplication. No effect for a Peer of type S3. Default: Disabled.
                     enum:
                     - Enabled
@@ -291,7 +265,9 @@ spec:
                     type: string
                   deleteMarkers:
                     default: Enabled
-                    description: "Replicates delete markers and their removal. Default: Enabled."
+                    description: |-
+                      Replicates deletes: delete markers, their removal, and permanent deletes. The destination keeps what is permanently
+                      deleted, out of its clients' sight. Default: Enabled.
                     enum:
                     - Enabled
                     - Disabled
@@ -322,8 +298,9 @@ spec:
                     - Disabled
                     type: string
                   versionDeletes:
-                    default: Disabled
-                    description: "Replicates permanent deletes of versions. The peer's inbound grant must accept them too. Default: Disabled."
+                    description: |-
+                      Enabled also sends permanent deletes to the destinations that cannot undo them: Azure, Google Cloud Storage, and a site
+                      of release 0.4.0 without a recovery window. No effect otherwise. Default: Disabled.
                     enum:
                     - Enabled
                     - Disabled
@@ -331,7 +308,7 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: versionDeletes requires deleteMarkers to be Enabled
-                  rule: self.versionDeletes == 'Disabled' || self.deleteMarkers == 'Enabled'
+                  rule: "!has(self.versionDeletes) || self.versionDeletes == 'Disabled' || self.deleteMarkers == 'Enabled'"
               siteRef:
                 description: The local Site that holds the bucket.
                 properties:
@@ -433,7 +410,7 @@ spec:
                 format: int64
                 type: integer
               brakeReleased:
-                description: The last value of spec.brakeRelease that was applied.
+                description: Only release 0.4.0 and earlier set it.
                 format: int64
                 type: integer
               conditions:

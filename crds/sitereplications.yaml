@@ -83,8 +83,9 @@ spec:
                 type: object
               historyWindow:
                 description: |-
-                  How many days this site keeps a version after it was overwritten or deleted, such as `30d`. A bucket's own rule for
-                  noncurrent versions takes precedence. Default: no limit.
+                  How many days this site keeps a version after it was overwritten or deleted, such as `30d`. It does not apply to a
+                  bucket for which anybody has asked for versioning, or that has its own rule for noncurrent versions. Default: the
+                  recovery window.
                 maxLength: 6
                 pattern: ^[1-9][0-9]{0,4}d$
                 type: string
@@ -104,11 +105,13 @@ spec:
                 properties:
                   keepVersions:
                     description: |-
-                      Keeps old versions for ever, for applications that use them as data. No window expires them, but the buckets' own
-                      lifecycle rules still do. Default: false.
+                      Keeps old versions as PutBucketVersioning does: at every site, and also after this field is removed. No window expires
+                      them, but the buckets' own lifecycle rules still do. Default: false.
                     type: boolean
                   recoveryWindow:
-                    description: "The buckets' recovery window, such as `7d`, or `none`. Default: that of their rules, their class or the site."
+                    description: |-
+                      The buckets' recovery window, such as `7d`. Their peers follow it if they have no length of their own for them. `none`
+                      ends the window of buckets that are not replicated. Default: that of their rules, their class or the site.
                     maxLength: 6
                     pattern: ^([1-9][0-9]{0,4}d|none)$
                     type: string
@@ -144,8 +147,9 @@ spec:
               recoveryWindow:
                 description: |-
                   How many days this site can restore whatever was overwritten, deleted or expired in the selected buckets, such as
-                  `30d`, also without peers. Deletes of versions and buckets then take effect at every peer that has one too.
-                  Versions expire that long after they become noncurrent, except for those that already were. Default: none.
+                  `30d`, also without peers.
+                  Unless anybody has asked for versioning, versions expire that long after they become noncurrent, except for those
+                  that already were. Default: 30 days for a replicated bucket, or no time limit if this site only receives it.
                 maxLength: 6
                 pattern: ^[1-9][0-9]{0,4}d$
                 type: string
@@ -162,7 +166,7 @@ spec:
                 default: Disabled
                 description: |-
                   Shares the buckets' settings, including their policies. This lets the peers' administrators decide who may access
-                  those buckets here. Default: Disabled.
+                  those buckets here. Deny statements, public access blocks and expiry rules follow without it. Default: Disabled.
                 enum:
                 - Enabled
                 - Disabled
@@ -184,14 +188,9 @@ spec:
                 type: boolean
               template:
                 default:
-                  brake:
-                    minVersions: 10000
-                    percent: 50
-                    window: 10m
                   readFromPeers: Disabled
                   replicate:
                     deleteMarkers: Enabled
-                    versionDeletes: Disabled
                   transferClass: Interactive
                 description: The options of the rule for each bucket and peer.
                 properties:
@@ -203,50 +202,34 @@ spec:
                     pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                     type: string
                   brake:
-                    default:
-                      minVersions: 10000
-                      percent: 50
-                      window: 10m
-                    description: >-
-                      Thresholds at which a bucket's mass deletes are held back until an operator
-                      releases them.
+                    description: No effect; remove it.
                     properties:
                       minVersions:
-                        default: 10000
-                        description: "Minimum number of deletes within the window to engage the brake. Default: 10000."
+                        description: No effect; remove it.
                         format: int64
-                        minimum: 1.0
                         type: integer
                       percent:
-                        default: 50
-                        description: "Percentage of the bucket's versions, or of its current objects, that must be deleted within the window to engage the brake. Default: 50."
+                        description: No effect; remove it.
                         format: int32
-                        maximum: 100.0
-                        minimum: 1.0
                         type: integer
                       window:
-                        default: 10m
-                        description: "Period over which deletes are counted, from 1s to 24h. Default: 10m."
+                        description: No effect; remove it.
                         maxLength: 24
                         pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                         type: string
-                        x-kubernetes-validations:
-                        - message: window must be between 1s and 24h
-                          rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
                     type: object
                   holdRecoverableDeletes:
-                    description: |-
-                      Whether the brake holds mass deletes even in a bucket with a recovery window. Otherwise they only raise an alert.
-                      Default: true if the brake's thresholds were changed.
+                    description: No effect; remove it.
                     type: boolean
                   ordering:
                     description: |-
                       With CommitOrder, a client that sees a write at a peer also sees every write that was acknowledged before it began.
-                      A resource without peers sets the default for its buckets, and has the last word on those that it lists by name.
-                      Default: CommitOrder for a bucket with a recovery window, unless the peer has an external store.
+                      PerKey or None preserves order only within each key. A resource without peers sets the default for all rules of its
+                      buckets, and replaces other templates for those that it lists by name. Default: CommitOrder between bundled stores.
                     enum:
                     - None
                     - CommitOrder
+                    - PerKey
                     - null
                     type: string
                   readFromPeers:
@@ -267,20 +250,18 @@ spec:
                   replicate:
                     default:
                       deleteMarkers: Enabled
-                      versionDeletes: Disabled
                     description: The kinds of deletes to replicate.
                     properties:
                       deleteMarkers:
                         default: Enabled
-                        description: "Sends delete markers and their removal. Default: Enabled."
+                        description: "Sends deletes: delete markers, their removal, and permanent deletes. Default: Enabled."
                         enum:
                         - Enabled
                         - Disabled
                         type: string
                       versionDeletes:
-                        default: Disabled
                         description: |-
-                          Sends and accepts permanent deletes of versions. Enable it at every site. A recoveryWindow does so too.
+                          Enabled also exchanges permanent deletes with a site of release 0.4.0 that cannot undo them. No effect otherwise.
                           Default: Disabled.
                         enum:
                         - Enabled
@@ -289,7 +270,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: versionDeletes requires deleteMarkers to be Enabled
-                      rule: self.versionDeletes == 'Disabled' || self.deleteMarkers == 'Enabled'
+                      rule: "!has(self.versionDeletes) || self.versionDeletes == 'Disabled' || self.deleteMarkers == 'Enabled'"
                   transferClass:
                     default: Interactive
                     description: "Priority of the transfers when bandwidth is limited. Default: Interactive."

@@ -93,7 +93,9 @@ spec:
                     type: string
                 type: object
               historyWindow:
-                description: "How many days this site keeps a version after it was overwritten or deleted, such as `30d`. Default: no limit."
+                description: |-
+                  How many days this site keeps a version after it was overwritten or deleted, such as `30d`, even if a team has asked
+                  for versioning. Default: the recovery window.
                 maxLength: 6
                 pattern: ^[1-9][0-9]{0,4}d$
                 type: string
@@ -111,10 +113,11 @@ spec:
               ordering:
                 description: |-
                   With CommitOrder, a client that sees a write at a peer also sees every write that was acknowledged before it began.
-                  Default: CommitOrder for a bucket with a recovery window, unless the peer has an external store.
+                  PerKey or None preserves order only within each key. Default: CommitOrder.
                 enum:
                 - None
                 - CommitOrder
+                - PerKey
                 - null
                 type: string
               peers:
@@ -168,9 +171,9 @@ spec:
                   rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
               recoveryWindow:
                 description: |-
-                  How many days this site can restore whatever was overwritten, deleted or expired, such as `30d`. Deletes of versions
-                  and buckets then take effect at every peer that has one too. Versions expire that long after they become noncurrent,
-                  except for those that already were. Default: none.
+                  How many days this site can restore whatever was overwritten, deleted or expired, such as `30d`. Unless anybody
+                  has asked for versioning, versions expire that long after they become noncurrent, except for those that already were.
+                  Default: 30 days in a class with peers.
                 maxLength: 6
                 pattern: ^[1-9][0-9]{0,4}d$
                 type: string
@@ -202,7 +205,7 @@ spec:
               strict:
                 description: |-
                   Keeps the buckets out of every SiteReplication with a site that is not among the class's peers, makes retained buckets
-                  private, and lets no bucket's conflict or recoverable mass delete hold up a failover. Default: false.
+                  private, and lets no bucket's conflict hold up a failover. Default: false.
                 type: boolean
             required:
             - namespaces

@@ -251,8 +251,8 @@ spec:
                 type: array
               versioning:
                 description: |-
-                  Whether old versions are kept. Default: Enabled with objectLock or in a class with peers or a historyWindow, which
-                  all require it, and otherwise unchanged.
+                  Whether old versions are kept. With Enabled, only lifecycle rules and the class's historyWindow expire them. Default:
+                  Enabled with objectLock. In a class with peers or a window, they stay for that window. Otherwise unchanged.
                 enum:
                 - Enabled
                 - Suspended

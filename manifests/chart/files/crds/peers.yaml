@@ -112,7 +112,9 @@ spec:
                           type: string
                         deletes:
                           default: Enabled
-                          description: "Accepts delete markers and their removal. Default: Enabled."
+                          description: |-
+                            Accepts deletes: delete markers, their removal, and the permanent deletes that this site can undo. Object Lock still
+                            applies. Default: Enabled.
                           enum:
                           - Enabled
                           - Disabled
@@ -143,8 +145,9 @@ spec:
                           maxLength: 1024
                           type: string
                         versionDeletes:
-                          default: Disabled
-                          description: "Accepts permanent deletes of versions. Object Lock still applies. Default: Disabled."
+                          description: |-
+                            Enabled accepts any permanent delete, and lets a peer of release 0.4.0 send them. Sites of this release do not need
+                            it. Default: Disabled.
                           enum:
                           - Enabled
                           - Disabled

@@ -94,16 +94,11 @@ spec:
             isthmus_link_parked_versions > 0
           labels: {severity: warning}
           annotations: {summary: "Versions of rule {{ $labels.rule }} to {{ $labels.peer }} are parked and need a manual retry; reason: {{ $labels.reason }}", runbook: docs/operations/alerts.md#isthmusparked}
-        - alert: IsthmusBrakeEngaged
-          expr: >-
-            isthmus_link_braked_versions > 0
-          labels: {severity: critical}
-          annotations: {summary: "The mass-delete brake is holding deletes of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/operations/alerts.md#isthmusbrakeengaged}
         - alert: IsthmusMassDelete
           expr: >-
             isthmus_mass_delete_buckets > 0
           labels: {severity: critical}
-          annotations: {summary: "Much of a bucket was deleted, which can be undone within its recovery window", runbook: docs/operations/alerts.md#isthmusmassdelete}
+          annotations: {summary: "Much of a bucket was deleted within the last hour", runbook: docs/operations/alerts.md#isthmusmassdelete}
         - alert: IsthmusNotConsistent
           expr: >-
             max by (site, rule, bucket, peer) (isthmus_link_consistency{state=~"Settling|Resync|OlderStore|Skipped"}) > 0
