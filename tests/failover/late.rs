@@ -314,8 +314,11 @@ async fn survivors_collect_from_each_other_although_no_rule_relays_and_the_offer
     for site in [fra, ams, waw] {
         let peers =
             Vec::from_iter(sites.all.iter().filter(|it| it.name != site.name).map(|it| json!({"peer": it.name})));
-        let spec =
-            json!({"siteRef": {"name": site.name}, "bucket": BUCKET, "mode": "ActiveActive", "destinations": peers});
+        // Only a bucket that has given up the order needs an undo.
+        let spec = json!({
+            "siteRef": {"name": site.name}, "bucket": BUCKET, "mode": "ActiveActive", "destinations": peers,
+            "ordering": "PerKey",
+        });
         site.write_resource("ReplicationRule", BUCKET, spec);
     }
     for key in ["deleted", "kept"] {

@@ -55,7 +55,8 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
          certificate/peer-listener certificate/peer/ams changed-buckets consumer-cleanup destinations \
          drill-cleanup drill-deadlines health/consumers health/journal health/store jobs journal-reload lag-history \
          lifecycle-sources link-leases link-planner lost-versions migrations peer-users received/ams resources restores \
-         resync rule-windows/ams stale-chunks store-users suspensions unsent-versions verify/orders/ams"
+         resync rule-windows/ams site-replication stale-chunks store-users suspensions unsent-versions \
+         verify/orders/ams"
     );
 
     // A directory cannot be read as a file, and its name gets into the error.
