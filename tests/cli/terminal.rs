@@ -38,6 +38,7 @@ fn response(target: &str) -> Option<Value> {
     let text = || TEXT.to_owned();
     Some(match target.split('?').next()? {
         "/status" => json!(site()),
+        "/software" => json!({"release": "0.4.0", "peers": {}}),
         "/suspend" => json!(site().links),
         "/rows" => json!([RowReport { key: text(), reason: text(), ..RowReport::default() }]),
         "/conflicts" => json!([ConflictReport { key: text(), ..ConflictReport::default() }]),
