@@ -6,7 +6,7 @@ use isthmus_link::{Op, Outcome, Reason};
 use isthmus_report::consistency::{Blocker, Consistency, ReplicaState};
 use isthmus_report::guarantee::{GuaranteeReport, OptionState};
 use isthmus_report::labels::LinkLabels;
-use isthmus_report::{BucketReport, LinkReport, PeerReport, ScanReport, SiteReport, StoreReport};
+use isthmus_report::{BucketReport, LinkReport, PeerReport, RedundancyReport, ScanReport, SiteReport, StoreReport};
 use isthmus_telemetry::ConflictKind;
 use isthmus_telemetry::metrics::Metrics;
 use serde_json::{Value as Json, json};
@@ -44,7 +44,8 @@ impl Site {
         let (mut metrics, clock) = (Metrics::of("fra"), Arc::new(ManualClock::at(0)));
         metrics.configure(is_compact, clock.clone());
         let peers = vec![PeerReport { peer: "ams".into(), is_up: true, ..PeerReport::default() }];
-        let store = Some(StoreReport::default());
+        let redundancy = RedundancyReport { tolerated_failures: Some(2), parity: 2, ..RedundancyReport::default() };
+        let store = Some(StoreReport { redundancy, ..StoreReport::default() });
         Site { metrics, clock, report: SiteReport { site: "fra".into(), peers, store, ..SiteReport::default() } }
     }
 

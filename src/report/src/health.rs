@@ -135,7 +135,7 @@ fn add_safety(all: &mut Findings, report: &SiteReport) {
     let Some(safety) = report.safety().filter(|_| report.store_error.is_none()) else { return };
     let text = safety.to_string();
     match safety {
-        Safety::Full { .. } | Safety::NotReported | Safety::External => {}
+        Safety::Full { .. } | Safety::External => {}
         Safety::Lost { versions } => all.add(Code::VersionsLost, versions as usize, text + ": isthmus storage lost"),
         Safety::Reduced { tolerated, parity } => all.add(Code::RedundancyReduced, (parity - tolerated) as usize, text),
         Safety::Unknown { .. } => all.add(Code::RedundancyUnknown, 1, text),
@@ -286,6 +286,11 @@ mod tests {
         SiteReport { links: vec![link], ..SiteReport::default() }
     }
 
+    /// A healthy store with 2 data and 2 parity shards.
+    fn whole() -> StoreReport {
+        redundancy::store("....", Some(2))
+    }
+
     fn store(drives: &[(Option<&str>, u64)]) -> SiteReport {
         let drive = |(slot, (offline, free)): (usize, &(Option<&str>, u64))| DriveReport {
             drive: slot as u32,
@@ -298,8 +303,7 @@ mod tests {
             total_bytes: 1 << 40,
         };
         let drives = drives.iter().enumerate().map(drive).collect();
-        // 2 data and 2 parity shards.
-        let store = StoreReport { drives, write_quorum: 3, ..StoreReport::default() };
+        let store = StoreReport { drives, ..whole() };
         SiteReport { store: Some(store), ..SiteReport::default() }
     }
 
@@ -311,22 +315,22 @@ mod tests {
         let nodes = [NodeRole::Primary, NodeRole::Follower].map(|role| NodeReport { role, ..NodeReport::default() });
         let mut cluster = ClusterReport { primary: Some("a".into()), nodes: nodes.into(), ..ClusterReport::default() };
         change(&mut cluster);
-        let store = StoreReport { cluster: Some(cluster), ..StoreReport::default() };
+        let store = StoreReport { cluster: Some(cluster), ..whole() };
         SiteReport { store: Some(store), ..SiteReport::default() }
     }
 
     /// Each situation in which a site is not healthy, with the words expected for it.
     fn situations() -> Vec<(&'static str, SiteReport)> {
         let (good, gone, full) = ((None, 1 << 30), (Some("gone"), 0), (None, 51 << 20));
-        let doubt = StoreReport { clock_doubt: Some("its clock was never set".into()), ..StoreReport::default() };
-        let keyless = StoreReport { key_troubles: vec!["key a is not there".into()], ..StoreReport::default() };
-        let pools = StoreReport { pool_configuration_error: Some("site.yaml:3: x".into()), ..StoreReport::default() };
+        let doubt = StoreReport { clock_doubt: Some("its clock was never set".into()), ..whole() };
+        let keyless = StoreReport { key_troubles: vec!["key a is not there".into()], ..whole() };
+        let pools = StoreReport { pool_configuration_error: Some("site.yaml:3: x".into()), ..whole() };
         let accounts = StoreReport { accounts_trouble: Some("site.yaml:3: x".into()), ..pools.clone() };
-        let missing = StoreReport { pools_problem: Some("pool 2 is gone".into()), ..StoreReport::default() };
+        let missing = StoreReport { pools_problem: Some("pool 2 is gone".into()), ..whole() };
         let clock = |ms| PeerReport { is_up: true, clock_offset_ms: Some(ms), ..PeerReport::default() };
-        let tier = StoreReport { tier_troubles: vec!["COLD fails".into()], ..StoreReport::default() };
-        let inventory = StoreReport { inventory_troubles: vec!["no bucket".into()], ..StoreReport::default() };
-        let refuses = StoreReport { event_troubles: vec!["pipeline refuses".into()], ..StoreReport::default() };
+        let tier = StoreReport { tier_troubles: vec!["COLD fails".into()], ..whole() };
+        let inventory = StoreReport { inventory_troubles: vec!["no bucket".into()], ..whole() };
+        let refuses = StoreReport { event_troubles: vec!["pipeline refuses".into()], ..whole() };
         let condition = ConditionReport { reason: "BucketNotFound".into(), message: "x".into(), holds: true };
         let resyncs = ConditionReport { reason: ReasonCode::PeerLostData, message: "x".into(), holds: false };
         let scanned = |scan| SiteReport { scans: vec![scan], ..SiteReport::default() };

@@ -107,11 +107,7 @@ impl StoreReport {
     /// Treats the drives of a report without pools as one set. Without its parity, the read quorum is a lower bound of what a read needs.
     fn only_set(&self) -> ErasureSet<'_> {
         let write_quorum = self.write_quorum as usize;
-        let needed_to_read = match &self.redundancy {
-            Some(redundancy) => self.drives.len().saturating_sub(redundancy.parity as usize),
-            None if write_quorum == 0 => 0,
-            None => (self.drives.len() + 1).saturating_sub(write_quorum),
-        };
+        let needed_to_read = self.drives.len().saturating_sub(self.redundancy.parity as usize);
         let drives = self.drives.iter().collect();
         ErasureSet { place: None, location: String::new(), drives, needed_to_read, write_quorum }
     }

@@ -62,8 +62,6 @@ pub enum Safety<'a> {
     Lost { versions: u64 },
     /// The number cannot be determined at present.
     Unknown { why: &'a str },
-    /// No report of the store has the number.
-    NotReported,
     /// The store is external, and only its own tools know its redundancy.
     External,
 }
@@ -88,7 +86,6 @@ impl fmt::Display for Safety<'_> {
             Safety::External => {
                 write!(f, "the redundancy and usage of an external store are unknown; use its own tools")
             }
-            Safety::NotReported => write!(f, "redundancy is unknown: the store has not reported it"),
         }
     }
 }
@@ -96,18 +93,16 @@ impl fmt::Display for Safety<'_> {
 impl StoreReport {
     /// Classifies the redundancy of the store.
     pub fn safety(&self) -> Safety<'_> {
-        match &self.redundancy {
-            _ if self.pools_problem.is_some() => Safety::Unknown { why: "a pool is missing" },
-            Some(redundancy) => redundancy.safety(),
-            None => Safety::NotReported,
+        if self.pools_problem.is_some() {
+            return Safety::Unknown { why: "a pool is missing" };
         }
+        self.redundancy.safety()
     }
 
     /// Describes the redundancy with the store's explanation and the next step.
     pub fn redundancy_details(&self) -> String {
         let safety = self.safety();
-        let reason = self.redundancy.as_ref().and_then(|redundancy| redundancy.reason.as_ref());
-        let details = match (safety, reason) {
+        let details = match (safety, &self.redundancy.reason) {
             (Safety::Lost { .. }, _) => format!("{safety}: isthmus storage lost"),
             (Safety::Reduced { .. }, Some(why)) => format!("{safety} ({why})"),
             _ => safety.to_string(),

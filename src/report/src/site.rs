@@ -196,9 +196,8 @@ pub struct StoreReport {
     /// Space that has not been reclaimed yet; absent if the store is too old to report it.
     #[serde(default)]
     pub dead: Option<DeadReport>,
-    /// How many more drives may fail; absent if the store is too old to report it.
-    #[serde(default)]
-    pub redundancy: Option<RedundancyReport>,
+    /// How many more drives may fail.
+    pub redundancy: RedundancyReport,
     /// The state of the nodes; absent if the store runs on one machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterReport>,
@@ -319,7 +318,7 @@ impl StoreReport {
     pub fn healing_of<'a>(&self, drive: &'a DriveReport) -> Option<&'a HealingReport> {
         let is_full = match self.place_of(drive).filter(|_| self.has_several_sets()) {
             Some((_, set)) => set.tolerated_failures == Some(set.parity),
-            None => self.redundancy.as_ref().is_some_and(RedundancyReport::is_full),
+            None => self.redundancy.is_full(),
         };
         drive.healing.as_ref().filter(|_| drive.offline.is_some() || !is_full)
     }
@@ -367,7 +366,7 @@ impl From<StoreHealth> for StoreReport {
             inventory_troubles: health.inventory_troubles,
             buckets: health.buckets.into_iter().map(bucket).collect(),
             usage_error: health.usage_error,
-            redundancy: health.redundancy.map(RedundancyReport::from),
+            redundancy: health.redundancy.unwrap_or_default().into(),
             cluster: health.cluster,
             pools: health.pools,
             pools_problem: health.pools_problem,

@@ -1,7 +1,6 @@
 //! Formats a report as text: the verdict on a site, and a link's lag, backlog and reason for being held.
 //!
 //! `health.rs` determines the reasons. The command line and the status page call these functions.
-use super::redundancy::Safety;
 use super::{LinkReport, SiteReport, StoreReport};
 use isthmus_support::words::{bytes, count, seconds, utc};
 pub use storage_protocol::site_roles::{NEEDS_ACTION, Remedy};
@@ -87,8 +86,7 @@ pub fn word_and_summary(report: &SiteReport) -> (&'static str, String) {
 
 /// Returns what is worth knowing about the store, although it does not change the verdict.
 pub fn remarks(report: &SiteReport) -> Vec<String> {
-    let not_reported = report.safety().filter(|safety| *safety == Safety::NotReported).map(|safety| safety.to_string());
-    not_reported.into_iter().chain(report.store.as_ref().and_then(StoreReport::slow_drives)).collect()
+    Vec::from_iter(report.store.as_ref().and_then(StoreReport::slow_drives))
 }
 
 #[cfg(test)]

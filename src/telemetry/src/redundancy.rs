@@ -5,7 +5,7 @@ use isthmus_report::StoreReport;
 
 /// Adds the gauges.
 pub(super) fn add(all: &mut Samples, store: &StoreReport) {
-    let Some(redundancy) = &store.redundancy else { return };
+    let redundancy = &store.redundancy;
     all.set("store_tolerated_drive_failures", &[], redundancy.tolerated_failures.map(i64::from));
     all.set("store_parity_drives", &[], i64::from(redundancy.parity));
     // Only a primary tracks damage and slow drives, so the zeros in another node's report mean unknown.
@@ -43,6 +43,5 @@ mod tests {
         assert!(unknown.contains("store_parity_drives{") && !unknown.contains("store_tolerated"), "{unknown}");
         let no_primary = scrape(StoreReport { cluster: Some(Default::default()), ..store("????", None) });
         assert!(no_primary.contains("store_parity_drives{") && !no_primary.contains("store_lost"), "{no_primary}");
-        assert!(!scrape(StoreReport { redundancy: None, ..store("....", None) }).contains("isthmus_store_"));
     }
 }

@@ -37,7 +37,7 @@ pub struct StoreHealth {
     pub usage_error: Option<String>,
     /// The space that deleted data still occupies.
     pub dead: Option<DeadBytes>,
-    /// How many more drives may fail.
+    /// How many more drives may fail. Every store sends it, and a message without it counts as an unknown redundancy.
     pub redundancy: Option<Redundancy>,
     /// The state of the nodes, or `None` if the store runs on one machine.
     pub cluster: Option<ClusterReport>,

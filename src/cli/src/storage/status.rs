@@ -81,7 +81,7 @@ fn verdict(store: &StoreReport) -> (u8, String) {
         format!("{in_sync} of {all} drives in sync, {healing} healing{offline}; ")
     };
     let headline = match store.safety() {
-        Safety::Full { .. } | Safety::NotReported if in_sync == all && !lacks_primary(store) => {
+        Safety::Full { .. } if in_sync == all && !lacks_primary(store) => {
             return (exit::OK, format!("WHOLE  {all} drives in sync; {details}"));
         }
         _ if let Some(set) = store.sets().iter().find(|set| !set.is_readable()) => format!(
@@ -169,18 +169,9 @@ mod tests {
     }
 
     #[test]
-    fn an_older_store_is_whole_when_no_drive_lacks_anything_or_may_do_so() {
-        let older = |drives| StoreReport { redundancy: None, ..store(drives, None) };
-        let (code, headline) = verdict(&older("...."));
-        assert!(
-            code == exit::OK && headline.starts_with("WHOLE  4 drives in sync; redundancy is unknown"),
-            "{headline}"
-        );
-        for drives in ["?...", "c...", "r...", "x..."] {
-            assert_eq!(word(&older(drives)), (exit::DEGRADED, "HEALING".into()), "{drives}");
-        }
-        let mixed = "HEALING  1 of 4 drives in sync, 2 healing, 1 offline: check the disk, and remount or replace it";
-        assert!(verdict(&older(".x?r")).1.starts_with(mixed));
+    fn the_verdict_counts_the_drives_in_each_state() {
+        let mixed = "HEALING  2 of 5 drives in sync, 2 healing, 1 offline: check the disk, and remount or replace it";
+        assert!(verdict(&store("..x?r", Some(0))).1.starts_with(mixed));
     }
 
     #[test]

@@ -66,7 +66,10 @@ pub(super) fn drives_online(report: &SiteReport, findings: &[Finding]) -> Condit
 
 /// Returns the condition FullyRedundant, and how many more drives may fail.
 pub(super) fn redundancy(safety: Option<Safety<'_>>) -> (ConditionDraft, Option<i64>) {
-    let safety = safety.unwrap_or(Safety::NotReported);
+    let Some(safety) = safety else {
+        let message = "redundancy is unknown: the store has not reported it";
+        return (verdict("FullyRedundant", "Unknown", "NotReported", message), None);
+    };
     let (status, reason, tolerated) = match safety {
         Safety::Full { parity } => ("True", "FullRedundancy", Some(parity)),
         Safety::Reduced { tolerated: 0, .. } => ("False", "NoRedundancy", Some(0)),
@@ -74,7 +77,6 @@ pub(super) fn redundancy(safety: Option<Safety<'_>>) -> (ConditionDraft, Option<
         Safety::Lost { .. } => ("False", Code::VersionsLost.word(), Some(0)),
         Safety::Unknown { .. } => ("Unknown", Code::RedundancyUnknown.word(), None),
         Safety::External => ("Unknown", "ExternalStore", None),
-        Safety::NotReported => ("Unknown", "NotReported", None),
     };
     let next_step = if matches!(safety, Safety::Lost { .. }) { ": isthmus storage lost" } else { "" };
     (verdict("FullyRedundant", status, reason, format!("{safety}{next_step}")), tolerated.map(i64::from))

@@ -72,8 +72,7 @@ pub(crate) enum Unknown {
 
 /// Whether the store has answered, but does not know its redundancy yet.
 fn is_comparing(state: &StoreState) -> bool {
-    let redundancy = state.iter().flatten().find_map(|store| store.redundancy.as_ref());
-    redundancy.is_some_and(|redundancy| redundancy.tolerated_failures.is_none())
+    state.iter().flatten().any(|store| store.redundancy.tolerated_failures.is_none())
 }
 
 /// The last known health of the store, its change feed consumers and the journal.

@@ -74,10 +74,19 @@ fn a_store_that_has_not_answered_is_not_healthy() {
 }
 
 #[test]
+fn a_store_that_leaves_out_its_redundancy_is_not_healthy() {
+    assert_eq!(reasons(&site(storage_protocol::health::StoreHealth::default().into())), "RedundancyUnknown");
+
+    let mut report = serde_json::json!(store("....", Some(2)));
+    report.as_object_mut().unwrap().remove("redundancy");
+    assert!(serde_json::from_value::<StoreReport>(report).is_err());
+}
+
+#[test]
 fn the_explanation_of_the_store_is_shown() {
     let explained = |tolerated| {
         let mut store = store("x...", tolerated);
-        store.redundancy.as_mut().unwrap().reason = Some("drive 0 is offline".into());
+        store.redundancy.reason = Some("drive 0 is offline".into());
         store.redundancy_details()
     };
     assert_eq!(

@@ -27,7 +27,7 @@ pub fn store(drives: &str, tolerated_failures: Option<u32>) -> StoreReport {
     StoreReport {
         drives: (0..).zip(drives.chars()).map(drive).collect(),
         write_quorum: parity + 1,
-        redundancy: Some(RedundancyReport { tolerated_failures, parity, ..RedundancyReport::default() }),
+        redundancy: RedundancyReport { tolerated_failures, parity, ..RedundancyReport::default() },
         ..StoreReport::default()
     }
 }
@@ -35,7 +35,7 @@ pub fn store(drives: &str, tolerated_failures: Option<u32>) -> StoreReport {
 /// Builds the report of a store whose drives are in sync, but which has lost versions.
 pub fn with_lost_versions(drives: &str, lost_versions: u64) -> StoreReport {
     let mut store = store(drives, Some(0));
-    store.redundancy.as_mut().unwrap().lost_versions = lost_versions;
+    store.redundancy.lost_versions = lost_versions;
     store
 }
 

@@ -12,7 +12,7 @@ pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result
     let store = visit.client.call(api::GET_STORE, &[]).await?;
     let places = visit.client.call(api::GET_LOCATIONS, &[]).await;
     let (places_error, places) = (places.as_ref().err().cloned(), places.unwrap_or_default());
-    let has_lost = store.redundancy.as_ref().is_some_and(|redundancy| redundancy.lost_versions > 0);
+    let has_lost = store.redundancy.lost_versions > 0;
     let lost =
         if has_lost { visit.section("admin:InspectObjects", api::LIST_LOST_VERSIONS, &[]).await } else { Json::Null };
 
@@ -30,7 +30,7 @@ pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result
     let values = json!({
         "store": store,
         "safety": store.safety().to_string(),
-        "is_safe": store.pools_problem.is_none() && store.redundancy.as_ref().is_some_and(|redundancy| redundancy.is_full()),
+        "is_safe": store.pools_problem.is_none() && store.redundancy.is_full(),
         "down": store.cluster.iter().flat_map(node_findings).find(|it| it.code == Code::NodeDown).map(|it| it.message),
         "has_no_spare_drive": store.has_no_spare_drive(),
         "shared_disks": locations::shared_disks(&places),
