@@ -21,12 +21,12 @@ async fn run(others: StatusCode, command: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_section_that_cannot_be_read_is_named_unless_the_release_lacks_it() {
+async fn a_section_that_cannot_be_read_is_named() {
     let failing = run(StatusCode::SERVICE_UNAVAILABLE, "status").await;
-    let older = run(StatusCode::NOT_FOUND, "status").await;
+    let absent = run(StatusCode::NOT_FOUND, "status").await;
     for section in ["site replication", "disks and zones", "external requests", "teams"] {
         assert!(failing.contains(&format!("UNCHECKED  {section}: no answer")), "{failing}");
-        assert!(!older.contains(section), "{older}");
+        assert!(absent.contains(&format!("UNCHECKED  {section}: no answer")), "{absent}");
     }
     let json = run(StatusCode::SERVICE_UNAVAILABLE, "status -o json").await;
     assert!(json.contains("\"site replication: no answer"), "{json}");
@@ -41,8 +41,6 @@ async fn other_commands_name_the_details_that_they_cannot_read() {
     ] {
         let failing = run(StatusCode::SERVICE_UNAVAILABLE, command).await;
         assert!(failing.contains(&format!("UNCHECKED  {section}: no answer")), "{failing}");
-        let older = run(StatusCode::NOT_FOUND, command).await;
-        assert!(!older.contains("UNCHECKED"), "{older}");
     }
     let json = run(StatusCode::SERVICE_UNAVAILABLE, "peer explain b -o json").await;
     assert!(json.contains("\"network and backlog: no answer"), "{json}");

@@ -16,12 +16,14 @@ word_enum! {
     pub enum ReplicaState {
         Consistent = "consistent",
         Unordered = "unordered, so a commit can arrive before its data",
-        OlderPeer = "unordered; with an external store at the peer, order costs a round trip per version",
+        #[serde(rename = "OlderPeer")]
+        ExternalDestination = "unordered; with an external store at the peer, order costs a round trip per version",
         ExternalSource = "unordered, because an external store does not reveal the order of its writes",
         Backfill = "not consistent until the existing objects are copied",
         Settling = "not consistent until the link has caught up",
         Resync = "not consistent until the resync ends",
-        OlderStore = "not consistent, because the sending site's store cannot record the order of the bucket's writes",
+        #[serde(rename = "OlderStore")]
+        OrderUnrecorded = "not consistent, because the sending site's store cannot record the order of the bucket's writes",
         Skipped = "not consistent until the skipped versions have arrived",
         #[default]
         #[serde(other)]
@@ -34,7 +36,11 @@ word_enum! {
 impl ReplicaState {
     /// The name of the state in JSON, metrics and conditions.
     pub fn word(self) -> String {
-        format!("{self:?}")
+        match self {
+            ReplicaState::ExternalDestination => "OlderPeer".into(),
+            ReplicaState::OrderUnrecorded => "OlderStore".into(),
+            _ => format!("{self:?}"),
+        }
     }
 }
 
@@ -45,11 +51,9 @@ word_enum! {
     pub enum WindowState {
         Recoverable = "keeps what is permanently deleted",
         ExternalTarget = "is an Azure or Google target, which cannot hide a deleted version",
-        // No supported release is that old. The value stays because the OpenAPI document has it.
-        OlderPeer = "runs an earlier release, which cannot say whether it has a recovery window",
         DeletesNotGranted = "has a grant that refuses deletes",
         NoWindowAtPeer = "runs an earlier release, or has not set up its recovery windows",
-        // Every replicated bucket has a window. This value stays for the OpenAPI document too.
+        // Every replicated bucket has a window. The value stays because a site on 0.4.0 reports it.
         NoWindow = "was not asked, because the bucket has no recovery window at this site",
         #[default]
         #[serde(other)]
@@ -201,6 +205,21 @@ mod tests {
         let oldest_pending = Some(oldest_pending);
         replica.date(&LinkReport { measured_at: 60_000, oldest_pending, lag_seconds: Some(1.0), ..Default::default() });
         replica
+    }
+
+    #[test]
+    fn a_state_has_its_released_name() {
+        use ReplicaState::{Consistent, ExternalDestination, OrderUnrecorded};
+        for (state, name) in
+            [(Consistent, "Consistent"), (ExternalDestination, "OlderPeer"), (OrderUnrecorded, "OlderStore")]
+        {
+            assert_eq!(state.word(), name);
+            assert_eq!(serde_json::to_value(state).unwrap(), name);
+            assert_eq!(serde_json::from_value::<ReplicaState>(name.into()).unwrap(), state);
+        }
+
+        // A site on 0.4.0 says this of a peer on an earlier release.
+        assert_eq!(serde_json::from_value::<WindowState>("OlderPeer".into()).unwrap(), WindowState::Unknown);
     }
 
     #[test]

@@ -9,8 +9,8 @@ const AVOIDED_PARTS: u64 = 20;
 
 /// One erasure set that holds data, with its drives.
 pub struct ErasureSet<'a> {
-    /// The set and its pool, or `None` if the store is too old to report pools.
-    pub place: Option<(&'a PoolReport, &'a SetReport)>,
+    pool: &'a PoolReport,
+    report: &'a SetReport,
     /// ` in pool 2` or ` in set 1 of pool 2` for use in a sentence. Empty if the store has no other set.
     pub location: String,
     pub drives: Vec<&'a DriveReport>,
@@ -42,7 +42,7 @@ impl ErasureSet<'_> {
     }
 
     fn takes_new_data(&self) -> bool {
-        self.place.is_none_or(|(pool, _)| pool.state == PoolState::Active)
+        self.pool.state == PoolState::Active
     }
 
     /// Returns how many drives the set is short of a quorum, and what follows from that.
@@ -86,12 +86,10 @@ impl StoreReport {
 
     /// Returns the erasure sets that hold data.
     pub fn sets(&self) -> Vec<ErasureSet<'_>> {
-        if self.pools.is_empty() {
-            return vec![self.only_set()];
-        }
         let places = self.pools_in_use().flat_map(|pool| pool.sets.iter().map(move |set| (pool, set)));
         let sets = places.map(|(pool, set)| ErasureSet {
-            place: Some((pool, set)),
+            pool,
+            report: set,
             location: match pool.sets.len() {
                 _ if !self.has_several_sets() => String::new(),
                 1 => format!(" in pool {}", pool.id),
@@ -104,18 +102,10 @@ impl StoreReport {
         sets.collect()
     }
 
-    /// Treats the drives of a report without pools as one set. Without its parity, the read quorum is a lower bound of what a read needs.
-    fn only_set(&self) -> ErasureSet<'_> {
-        let write_quorum = self.write_quorum as usize;
-        let needed_to_read = self.drives.len().saturating_sub(self.redundancy.parity as usize);
-        let drives = self.drives.iter().collect();
-        ErasureSet { place: None, location: String::new(), drives, needed_to_read, write_quorum }
-    }
-
     /// Whether some active pool takes any key, because each of its sets has a write quorum of drives that pass `test`.
     fn has_pool_with(&self, sets: &[ErasureSet<'_>], test: fn(Space) -> bool) -> bool {
         self.pools.iter().filter(|pool| pool.state == PoolState::Active && !pool.is_missing()).any(|pool| {
-            let mut own = sets.iter().filter(|set| set.place.is_some_and(|(of, _)| of.id == pool.id));
+            let mut own = sets.iter().filter(|set| set.pool.id == pool.id);
             own.all(|set| set.count_available_drives(test) >= set.write_quorum)
         })
     }
@@ -133,9 +123,8 @@ impl StoreReport {
         let active = self.pools.iter().filter(|pool| pool.state == PoolState::Active).count();
         // A rejected write frees its shards again, so a drive that rejects large objects stays just above its reserve.
         let has_room = active > 1 && self.has_pool_with(&sets, |space| !space.is_nearly_full());
-        let is_avoided = |set: &ErasureSet<'_>| {
-            has_room && set.place.is_some_and(|(_, set)| set.free_bytes <= set.usable_bytes / AVOIDED_PARTS)
-        };
+        let is_avoided =
+            |set: &ErasureSet<'_>| has_room && set.report.free_bytes <= set.report.usable_bytes / AVOIDED_PARTS;
         let filling = sets.iter().filter(|set| set.takes_new_data() && !is_avoided(set));
         filling.map(|set| set.count_available_drives(Space::is_nearly_full)).sum()
     }

@@ -201,7 +201,7 @@ pub struct StoreReport {
     /// The state of the nodes; absent if the store runs on one machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterReport>,
-    /// All pools that the store has or had; empty if the store is too old to report them.
+    /// All pools that the store has or had.
     #[serde(default)]
     pub pools: Vec<PoolReport>,
     /// Why the store refuses all requests; absent unless a pool is missing.

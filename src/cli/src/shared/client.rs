@@ -99,15 +99,6 @@ impl<'a, T: DeserializeOwned> Call<'a, T> {
         self.parse(status, &body)
     }
 
-    /// Like [`Call::read`], but returns the default value if the site's release does not have the route yet.
-    pub async fn read_if_supported(mut self) -> anyhow::Result<T>
-    where
-        T: Default,
-    {
-        let (status, body) = self.exchange().await.map_err(Error::into_cause)?;
-        if status == StatusCode::NOT_FOUND { Ok(T::default()) } else { self.parse(status, &body) }
-    }
-
     async fn exchange(&mut self) -> Result<(StatusCode, Bytes), Error> {
         let json = self.json.take();
         let answer = async {

@@ -12,7 +12,7 @@ pub(crate) struct UncheckedSections(Vec<String>);
 impl UncheckedSections {
     /// Reads a section. If that fails, it records the error and returns an empty section.
     pub async fn read<T: DeserializeOwned + Default>(&mut self, name: &str, call: Call<'_, T>) -> T {
-        call.read_if_supported().await.unwrap_or_else(|error| {
+        call.read().await.unwrap_or_else(|error| {
             self.0.push(format!("{name}: {error:#}"));
             T::default()
         })

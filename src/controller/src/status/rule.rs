@@ -127,7 +127,7 @@ fn destination(view: &View<'_>, link: &LinkReport, object: &Object) -> Destinati
 fn peer_recoverable(PeerWindow { state, message, .. }: &PeerWindow) -> ConditionDraft {
     let status = match state {
         WindowState::Recoverable => "True",
-        WindowState::Unknown | WindowState::OlderPeer => "Unknown",
+        WindowState::Unknown => "Unknown",
         _ => "False",
     };
     verdict("PeerRecoverable", status, &format!("{state:?}"), message)

@@ -23,7 +23,7 @@ pub(super) fn judge(replica: &mut Consistency, link: &LinkReport, rule: &Rule, w
             _ if is_synchronous && has_drained => ReplicaState::Consistent,
             _ if is_synchronous || is_ordered => ReplicaState::Unknown,
             Some(FarEnd::Site(connection)) if connection.publishes() => ReplicaState::Unordered,
-            Some(_) => ReplicaState::OlderPeer,
+            Some(_) => ReplicaState::ExternalDestination,
             None => ReplicaState::Unordered,
         };
         return;
@@ -38,7 +38,7 @@ pub(super) fn judge(replica: &mut Consistency, link: &LinkReport, rule: &Rule, w
         Some(Disorder::Resync) => ReplicaState::Resync,
         Some(Disorder::Skipped) => ReplicaState::Skipped,
         Some(Disorder::Settling) => ReplicaState::Settling,
-        Some(Disorder::Unrecorded) => ReplicaState::OlderStore,
+        Some(Disorder::Unrecorded) => ReplicaState::OrderUnrecorded,
     };
     let is_slow = replica.is_behind && link.is_running();
     let blocker = order.blocker.filter(|it| match it.cause {

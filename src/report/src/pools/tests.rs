@@ -1,6 +1,6 @@
 //! Tests the verdict on a store with several pools and sets.
 use super::*;
-use crate::fixture::{pooled, site, store};
+use crate::fixture::{pooled, site};
 use PoolState::{Active, Drained, Draining};
 
 #[test]
@@ -26,7 +26,7 @@ fn quorum_is_judged_for_each_set_and_space_for_the_active_pools_together() {
 #[test]
 fn a_message_names_the_set_only_if_there_are_several() {
     let message = |pools: &[(PoolState, &str)]| pooled(pools).shortages().remove(0).1;
-    assert_eq!(message(&[(Active, "xx..")]), store("xx..", None).shortages()[0].1);
+    assert!(message(&[(Active, "xx..")]).starts_with("the store is read-only: 2 of 4"));
     assert!(message(&[(Active, "...."), (Active, "xx..")]).starts_with("the store is read-only in pool 2: 2 of 4"));
     assert!(message(&[(Active, ".... xxx.")]).contains("unavailable: 1 of 4 drives in set 1 of pool 1 are online"));
 }

@@ -2,11 +2,11 @@
 use crate::{
     DrainReport, DriveReport, HealingReport, PoolReport, RedundancyReport, SetReport, SiteReport, StoreReport,
 };
-use storage_protocol::pools::PoolState::{self, Draining};
+use storage_protocol::pools::PoolState::{self, Active, Draining};
 
-/// Builds the report of a store whose parity is half of its drives. Each letter is a drive: `.` in sync, `x` offline,
-/// `r` rebuilding, `c` catching up, `?` being checked, `s` slow, `f` full and `n` nearly full.
-pub fn store(drives: &str, tolerated_failures: Option<u32>) -> StoreReport {
+/// Builds the drives of a set. Each letter is a drive: `.` in sync, `x` offline, `r` rebuilding, `c` catching up, `?` being
+/// checked, `s` slow, `f` full and `n` nearly full.
+fn drives_of(letters: &str, first_drive: u32) -> Vec<DriveReport> {
     let drive = |(drive, letter)| {
         let stages = [('r', "filled"), ('c', "catching up"), ('?', "compared")];
         let stage = stages.iter().find(|(known, _)| *known == letter);
@@ -23,12 +23,16 @@ pub fn store(drives: &str, tolerated_failures: Option<u32>) -> StoreReport {
             total_bytes: 1 << 40,
         }
     };
+    (first_drive..).zip(letters.chars()).map(drive).collect()
+}
+
+/// Builds the report of a store with one set, whose parity is half of its drives. The letters are those of `drives_of`.
+pub fn store(drives: &str, tolerated_failures: Option<u32>) -> StoreReport {
     let parity = drives.len() as u32 / 2;
     StoreReport {
-        drives: (0..).zip(drives.chars()).map(drive).collect(),
         write_quorum: parity + 1,
         redundancy: RedundancyReport { tolerated_failures, parity, ..RedundancyReport::default() },
-        ..StoreReport::default()
+        ..pooled(&[(Active, drives)])
     }
 }
 
@@ -43,28 +47,31 @@ pub fn site(store: StoreReport) -> SiteReport {
     SiteReport { site: "fra".into(), store: Some(store), ..SiteReport::default() }
 }
 
-/// Builds the report of a store from its pools. Each word is a set, with the letters of [`store`].
+/// Builds the report of a store from its pools. Each word is a set, with the letters of `drives_of`.
 pub fn pooled(pools: &[(PoolState, &str)]) -> StoreReport {
-    let mut report = StoreReport { drives: Vec::new(), ..store("....", Some(2)) };
+    let redundancy = RedundancyReport { tolerated_failures: Some(2), parity: 2, ..RedundancyReport::default() };
+    let mut report = StoreReport { write_quorum: 3, redundancy, ..StoreReport::default() };
     for (id, &(state, words)) in (1_u8..).zip(pools) {
         let mut sets = Vec::new();
         for (index, letters) in (0_u8..).zip(words.split_whitespace()) {
-            let own = store(letters, None);
             let drives = letters.len() as u32;
             let first_drive = u32::from(index) * drives + if id == 1 { 0 } else { 1000 * u32::from(id) };
+            let own = drives_of(letters, first_drive);
+            let online_drives = own.iter().filter(|drive| drive.offline.is_none()).count() as u32;
             sets.push(SetReport {
                 index,
                 first_drive,
                 drives,
-                online_drives: own.online() as u32,
+                online_drives,
                 parity: drives / 2,
-                write_quorum: own.write_quorum,
-                tolerated_failures: (own.online() as u32).checked_sub(drives / 2),
+                write_quorum: drives / 2 + 1,
+                tolerated_failures: online_drives.checked_sub(drives / 2),
                 usable_bytes: 1 << 40,
-                free_bytes: own.drives[0].free_bytes,
+                free_bytes: own[0].free_bytes,
             });
-            let numbered = own.drives.into_iter().map(|d| DriveReport { drive: first_drive + d.drive, ..d });
-            report.drives.extend(numbered.filter(|_| state.holds_data()));
+            if state.holds_data() {
+                report.drives.extend(own);
+            }
         }
         let sum = |of: fn(&SetReport) -> u64| sets.iter().map(of).reduce(|a, b| a + b).filter(|_| state.holds_data());
         let (usable_bytes, free_bytes) = (sum(|set| set.usable_bytes), sum(|set| set.free_bytes));
