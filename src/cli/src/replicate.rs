@@ -19,6 +19,7 @@ use isthmus_admin::setup::replication::verdict::{ReadBack, Verdict};
 use isthmus_admin::setup::requests::Replicated;
 use isthmus_admin::setup::site_replication::SiteRequest;
 use isthmus_report::resources::RuleRequest;
+use isthmus_report::verdict::Remedy;
 use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
 use isthmus_support::exit;
 use options::{SiteOptions, Window, ordering_value};
@@ -408,6 +409,9 @@ fn summary(args: &Args, target: &SitePeer, done: &Replicated, verdict: Verdict) 
         let code = if args.no_wait { exit::OK } else { exit::DEGRADED };
         return (State::Waiting, code, format!("{message}. Run this at {peer}:"));
     }
+    let held = |why: String| {
+        (State::Held, exit::DEGRADED, format!("{why}; replication resumes automatically once that is fixed"))
+    };
     match verdict {
         Verdict::Partial(limits) => {
             let limits = limits.join("; ");
@@ -420,9 +424,8 @@ fn summary(args: &Args, target: &SitePeer, done: &Replicated, verdict: Verdict) 
         Verdict::Copying { versions, .. } => {
             (State::Held, exit::DEGRADED, format!("{versions} versions are still waiting to replicate"))
         }
-        Verdict::Blocked(why) | Verdict::NeedsAction(why) | Verdict::Parked(why) => {
-            (State::Held, exit::DEGRADED, format!("{why}; replication resumes automatically once that is fixed"))
-        }
+        Verdict::Blocked(why) | Verdict::Parked(why) => held(why),
+        Verdict::NeedsAction(why) => held(Remedy::ManualAction(why).into()),
         Verdict::Replicated => {
             let message = match target.direction {
                 PeerDirection::Send => {

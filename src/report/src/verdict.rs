@@ -3,7 +3,7 @@
 //! `health.rs` determines the reasons. The command line and the status page call these functions.
 use super::{LinkReport, SiteReport, StoreReport};
 use isthmus_support::words::{bytes, count, seconds, utc};
-pub use storage_protocol::site_roles::{NEEDS_ACTION, Remedy};
+pub use storage_protocol::site_roles::Remedy;
 
 /// Formats the lag of a link.
 pub fn lag(link: &LinkReport) -> String {

@@ -8,5 +8,5 @@ mod state;
 
 pub use incidents::{Incident, Incidents, Selection, Tally, later_changes};
 pub use local::{Amendment, Local, Locals};
-pub use machine::{Event, NEEDS_ACTION, Plan, Refusal, Remedy};
+pub use machine::{Event, Plan, Refusal, Remedy};
 pub use state::{Consent, EndedSwitch, FailoverTerm, Group, Outage, Patterns, Role, Switch};

@@ -250,7 +250,7 @@ async fn refuses_the_policy_fence(store: &Endpoint) {
     fra.until_degraded("the fence BucketPolicy cannot work").await;
     ams.run(&format!("failover allow --include {bucket}"), 0).await;
     let undone = ams.run_failing("failover switch ams").await;
-    assert!(undone.contains("manual action is needed at fra"), "{undone}");
+    assert!(undone.contains("manual action is needed: at fra"), "{undone}");
 
     assert!(undone.contains("set spec.fence of FailoverGroup site to LoadBalancer"), "{undone}");
     fra.edit("rules/FailoverGroup-site.yaml", "BucketPolicy", "LoadBalancer");

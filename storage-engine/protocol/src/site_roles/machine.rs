@@ -5,37 +5,44 @@
 use super::state::{Consent, EndedSwitch, FailoverTerm, Group, Outage, Role, Switch};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// The beginning of the message of an obstacle that no waiting can remove. It is part of the peer protocol and the private API.
-pub const NEEDS_ACTION: &str = "manual action is needed";
+const NEEDS_ACTION: &str = "manual action is needed";
 
-/// An obstacle to a switch or to replication, by what removes it. Each variant holds the whole message for the user.
+/// An obstacle to a switch or to replication, by what removes it. Each variant holds the description of the obstacle.
+///
+/// Its text form is both the message for the user and what is sent, so only the conversions below know the prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum Remedy {
     Waiting(String),
-    /// The message must begin with [`NEEDS_ACTION`], because only the message is sent. In [`Event::Votes`], this undoes the
-    /// switch at once.
+    /// In [`Event::Votes`], this undoes the switch at once.
     ManualAction(String),
 }
 
-impl Remedy {
-    /// Returns the remedy for an obstacle that no waiting can remove.
-    pub fn manual_action(obstacle: &str) -> Remedy {
-        Remedy::ManualAction(format!("{NEEDS_ACTION}: {obstacle}"))
+impl fmt::Display for Remedy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Remedy::Waiting(obstacle) => f.write_str(obstacle),
+            Remedy::ManualAction(obstacle) => write!(f, "{NEEDS_ACTION}: {obstacle}"),
+        }
     }
 }
 
 impl From<String> for Remedy {
     fn from(message: String) -> Self {
-        if message.starts_with(NEEDS_ACTION) { Remedy::ManualAction(message) } else { Remedy::Waiting(message) }
+        match message.strip_prefix(NEEDS_ACTION) {
+            // 0.4.0 omits the colon if it names a site.
+            Some(rest) => Remedy::ManualAction(rest.trim_start_matches([':', ' ']).into()),
+            None => Remedy::Waiting(message),
+        }
     }
 }
 
 impl From<Remedy> for String {
     fn from(remedy: Remedy) -> Self {
-        let (Remedy::Waiting(message) | Remedy::ManualAction(message)) = remedy;
-        message
+        remedy.to_string()
     }
 }
 
@@ -334,7 +341,7 @@ impl Group {
     fn count_votes(&mut self, ready: &BTreeMap<String, Switch>, waits_for: Option<Remedy>, now: u64) {
         let Some(switch) = self.own_switch().cloned() else { return };
         match waits_for {
-            Some(Remedy::ManualAction(obstacle)) => return self.undo_switch(obstacle, now),
+            Some(remedy @ Remedy::ManualAction(_)) => return self.undo_switch(remedy.into(), now),
             waits_for => self.waits_for = waits_for.map(String::from),
         }
 
@@ -434,14 +441,15 @@ mod tests {
 
     #[test]
     fn a_remedy_has_its_released_text() {
-        let at_peer = "manual action is needed at fra, where it is suspended";
         for (remedy, text) in [
-            (Remedy::manual_action("it is suspended"), "manual action is needed: it is suspended"),
-            (Remedy::ManualAction(at_peer.into()), at_peer),
+            (Remedy::ManualAction("it is suspended".into()), "manual action is needed: it is suspended"),
             (Remedy::Waiting("at fra, it has a backlog".into()), "at fra, it has a backlog"),
         ] {
             assert_eq!(serde_json::to_value(&remedy).unwrap(), text);
             assert_eq!(serde_json::from_value::<Remedy>(text.into()).unwrap(), remedy);
         }
+
+        let at_peer = Remedy::from("manual action is needed at fra, where it is suspended".to_owned());
+        assert_eq!(at_peer, Remedy::ManualAction("at fra, where it is suspended".into()));
     }
 }

@@ -187,7 +187,7 @@ fn link_state(link: &LinkReport) -> LinkState {
         let why = "another replicator process owns the link; run `isthmus status` against that process";
         LinkState::Blocked(Remedy::Waiting(why.into()))
     } else if let Some(why) = awaits_operator(link) {
-        LinkState::Blocked(Remedy::manual_action(&why))
+        LinkState::Blocked(Remedy::ManualAction(why))
     } else if matches!(link.state(), PeerDown | Suspended | Blocked) {
         let state = if link.state() == PeerDown { State::Unreachable } else { State::Blocked };
         LinkState::Blocked(Remedy::Waiting(format!("the link is {state}: isthmus peer explain {}", link.peer)))

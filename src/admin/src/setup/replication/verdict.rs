@@ -1,7 +1,7 @@
 //! Decides the result that `isthmus replicate` reports, from the replication state of both sites. It performs no I/O.
 use super::side::{LinkState, Remote, Side};
 use super::terms::{Copyable, ReplicationTerms};
-use isthmus_report::verdict::{NEEDS_ACTION, Remedy, at_site};
+use isthmus_report::verdict::{Remedy, at_site};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ pub enum Verdict {
     /// A rule, write permission or link is missing, or a link cannot send. This may be temporary, for example while a
     /// link starts.
     Blocked(String),
-    /// Replication is suspended, or a link sends nothing until an operator acts.
+    /// Replication is suspended, or a link sends nothing until an operator acts. It holds the obstacle of a [`Remedy::ManualAction`].
     NeedsAction(String),
     /// Versions were refused and stay parked until an operator acts.
     Parked(String),
@@ -77,7 +77,7 @@ impl ReadBack {
             return Verdict::Partial(limits);
         }
         if self.here.is_suspended {
-            return Verdict::NeedsAction(format!("{NEEDS_ACTION}: replication with {peer} is suspended at this site"));
+            return Verdict::NeedsAction(format!("replication with {peer} is suspended at this site"));
         }
         if !self.here.fulfils(terms) {
             return Verdict::Blocked(
@@ -90,9 +90,7 @@ impl ReadBack {
             Remote::Older => return Verdict::Blocked(format!("{peer} must be upgraded")),
             Remote::Unreachable(why) => return Verdict::Blocked(why.clone()),
             Remote::Shared(there) if there.is_suspended => {
-                return Verdict::NeedsAction(format!(
-                    "{NEEDS_ACTION}: replication with this site is suspended at {peer}"
-                ));
+                return Verdict::NeedsAction(format!("replication with this site is suspended at {peer}"));
             }
             Remote::Shared(there) if there.fulfils(&terms.mirrored()) => {
                 let theirs = there.rules.iter().filter(|_| terms.receive);
@@ -272,9 +270,10 @@ mod tests {
 
     #[test]
     fn an_obstacle_keeps_its_remedy_at_either_site() {
-        let suspended = "manual action is needed: the link of logs to ams is suspended";
+        let suspended = "the link of logs to ams is suspended";
+        let sent = format!("manual action is needed: {suspended}");
         let mut held = complete();
-        held.rules[0].link = serde_json::from_value(serde_json::json!({ "blocked": suspended })).unwrap();
+        held.rules[0].link = serde_json::from_value(serde_json::json!({ "blocked": sent })).unwrap();
         let verdict = |here, there| read(here, Remote::Shared(Box::new(there))).verdict(&both_ways(), SINCE);
         assert_eq!(verdict(held.clone(), complete()), Verdict::NeedsAction(suspended.into()));
         assert_eq!(verdict(complete(), held), Verdict::NeedsAction(format!("at ams, {suspended}")));

@@ -39,10 +39,10 @@ impl NoVote {
         matches!(self, NoVote::NotReady(obstacle) if obstacle.is_lasting)
     }
 
-    /// Returns the text for the group's state. That of a hopeless obstacle asks for manual action.
-    fn describe(self, site: &str, is_hopeless: bool) -> String {
+    /// Returns the text for the group's state.
+    fn describe(self, site: &str) -> String {
         match self {
-            NoVote::NotReady(obstacle) => obstacle.lasting_if(is_hopeless).at(site),
+            NoVote::NotReady(obstacle) => obstacle.at(site),
             NoVote::NotJoined => format!("{site} has not joined the switch"),
             NoVote::Failed(error) => error.to_string(),
         }
@@ -235,10 +235,10 @@ impl Failover {
             match vote {
                 Ok(voted) => _ = ready.insert(site.clone(), voted),
                 Err(why) if why.is_lasting() && self.has_lasting_obstacle(name, own, switch, site).await => {
-                    waits_for = Some(Remedy::ManualAction(why.describe(site, true)));
+                    waits_for = Some(Remedy::ManualAction(why.describe(site)));
                     break;
                 }
-                Err(why) => _ = waits_for.get_or_insert(Remedy::Waiting(why.describe(site, false))),
+                Err(why) => _ = waits_for.get_or_insert(Remedy::Waiting(why.describe(site))),
             }
         }
         self.groups.step(name, Event::Votes { ready, waits_for }).await.map(drop)

@@ -1,5 +1,5 @@
 //! Why a site is not ready for a switch, in parts that the coordinator can address to that site. Pure.
-use isthmus_report::verdict::{NEEDS_ACTION, at_site};
+use isthmus_report::verdict::{Remedy, at_site};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -54,8 +54,7 @@ impl Obstacle {
     /// Describes the obstacle of `site`. Every member may show the text, so each command names that site.
     pub fn at(&self, site: &str) -> String {
         let see = self.see.as_ref().map(|command| format!("; see `{command}` at {site}")).unwrap_or_default();
-        let text = format!("{}{see}{}", at_site(&self.what, site), self.skip_advice());
-        if self.is_lasting { format!("{NEEDS_ACTION} at {site}, where {text}") } else { format!("at {site}, {text}") }
+        format!("at {site}, {}{see}{}", at_site(&self.what, site), self.skip_advice())
     }
 
     /// Returns the advice to skip buckets, if that would help. It names the commands that have the option, because a
@@ -68,14 +67,10 @@ impl Obstacle {
 
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_lasting {
-            write!(f, "{NEEDS_ACTION}: ")?;
-        }
-        f.write_str(&self.what)?;
-        if let Some(command) = &self.see {
-            write!(f, "; see `{command}` there")?;
-        }
-        f.write_str(&self.skip_advice())
+        let see = self.see.as_ref().map(|command| format!("; see `{command}` there")).unwrap_or_default();
+        let text = format!("{}{see}{}", self.what, self.skip_advice());
+        let remedy = if self.is_lasting { Remedy::ManualAction(text) } else { Remedy::Waiting(text) };
+        write!(f, "{remedy}")
     }
 }
 
@@ -101,9 +96,6 @@ mod tests {
         let text = "manual action is needed: it is suspended; run: isthmus rule resume logs";
         let obstacle = Obstacle::new("it is suspended; run: isthmus rule resume logs").lasting();
         assert_eq!(Obstacle::of(obstacle.clone().into()).to_string(), text);
-        assert_eq!(
-            obstacle.at("fra"),
-            "manual action is needed at fra, where it is suspended; run at fra: isthmus rule resume logs"
-        );
+        assert_eq!(obstacle.at("fra"), "at fra, it is suspended; run at fra: isthmus rule resume logs");
     }
 }
