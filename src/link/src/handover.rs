@@ -22,10 +22,11 @@ pub struct Unfinished {
 impl Unfinished {
     /// Returns the backlog of a link at this checkpoint, or `None` if the checkpoint does not have the link's scope.
     pub fn at(checkpoint: &Checkpoint) -> Option<Unfinished> {
-        let Reach { covered, since, existing } = checkpoint.reach.as_ref()?;
+        let reach = checkpoint.reach.as_ref()?;
+        let Reach { since, existing, .. } = reach;
         let is_comparing = existing.as_ref().is_some_and(|pass| pass.compares);
         Some(Unfinished {
-            scope: since.as_ref().map(|since| &since.scope).or(covered.as_ref())?.clone(),
+            scope: reach.scope()?.clone(),
             floor: checkpoint.floor.clone(),
             committed_through: checkpoint.committed_through,
             since: since.as_ref().map_or(0, |since| since.at),

@@ -238,6 +238,18 @@ pub struct Reach {
     pub existing: Option<ExistingPass>,
 }
 
+impl Reach {
+    /// Returns the scope that the link had when it saved this.
+    pub fn scope(&self) -> Option<&Scope> {
+        self.since.as_ref().map(|since| &since.scope).or(self.covered.as_ref())
+    }
+
+    /// Whether the link sent delete markers but no permanent deletes when it saved this.
+    pub fn skips_deletes(&self) -> bool {
+        self.scope().is_some_and(|scope| scope.skips_later_deletes)
+    }
+}
+
 /// The starting point of a rule that does not replicate existing objects.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Since {

@@ -34,6 +34,8 @@ impl Windowless {
 pub struct Terms {
     is_ordered: bool,
     sends_deletes: bool,
+    /// Whether the link would send permanent deletes only because its peer has not answered yet.
+    pub(crate) assumes_deletes: bool,
     /// Whether `versionDeletes` sends permanent deletes to a site that has said that it keeps nothing of them.
     pub(crate) destroys_deleted: bool,
 }
@@ -114,7 +116,7 @@ struct Abilities {
 
 impl Knowledge<'_> {
     /// A peer that has not answered is assumed to be able to do everything, which spares its links a backfill after every
-    /// restart.
+    /// restart. A link that knows better starts with [`crate::plan::LinkView::settings_after`].
     fn abilities(&self, rule: &Rule, to: &Destination, target: Option<&ForeignDoc>) -> Abilities {
         let state_of = |keeps_deleted: Option<bool>| match keeps_deleted {
             Some(true) => WindowState::Recoverable,
@@ -210,7 +212,10 @@ fn decide(rule: &Rule, chosen_order: Option<bool>, is_bundled: bool, there: Abil
 
     let may_undo = matches!(there.state, WindowState::Recoverable | WindowState::Unknown);
     let destroys_deleted = keeps_nothing && rule.replicate.version_deletes && rule.direction == Direction::Send;
-    Terms { is_ordered, sends_deletes: rule.replicate.delete_markers && may_undo, destroys_deleted }
+    let sends_deletes = rule.replicate.delete_markers && may_undo;
+    let awaits_peer = there.state == WindowState::Unknown && !rule.is_import();
+    let assumes_deletes = sends_deletes && awaits_peer && !rule.replicate.version_deletes;
+    Terms { is_ordered, sends_deletes, assumes_deletes, destroys_deleted }
 }
 
 /// Widens the grants with which the destinations of a two-way rule write to its bucket, as its `recoveryWindow` did in

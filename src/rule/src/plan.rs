@@ -46,6 +46,15 @@ impl LinkView {
         let yields_to = self.yields_to.clone();
         link::Settings { yields_to, ..link_settings(&self.rule, &self.destination, &self.site, &self.peer) }
     }
+    /// Returns the settings of a link that has run before. If it has `skipped_deletes`, it goes on doing so until its peer
+    /// answers, because sending them again begins with a backfill.
+    pub fn settings_after(&self, skipped_deletes: bool) -> link::Settings {
+        let mut settings = self.settings();
+        if skipped_deletes && self.destination.terms.assumes_deletes {
+            (settings.version_deletes, settings.deletes_since) = (false, None);
+        }
+        settings
+    }
     /// Whether the link keeps commit order.
     pub fn is_ordered(&self) -> bool {
         self.rule.orders(&self.destination)

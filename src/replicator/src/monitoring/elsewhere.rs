@@ -165,6 +165,7 @@ async fn measured(
 /// Whether the rule was widened and the link's owner has not yet recorded the backfill that this requires.
 fn awaits_backfill(view: &LinkView, checkpoint: &Checkpoint) -> bool {
     let Some(reach) = &checkpoint.reach else { return false };
-    let settings = recreated::settings(view, reach.since.as_ref().and_then(|since| since.remade));
+    let settings =
+        recreated::settings(view, reach.since.as_ref().and_then(|since| since.remade), reach.skips_deletes());
     settings.existing_objects && reach.covered.as_ref().is_none_or(|covered| !settings.scope().is_within(covered))
 }

@@ -239,7 +239,8 @@ impl RunningLink<'_> {
     /// Computes the link's current settings from its rule, and returns the event that applies them. The link is
     /// suspended while its two buckets are incompatible.
     fn refresh_settings(&mut self) -> Event {
-        let mut settings = recreated::settings(self.view, self.link.remade());
+        let skipped_deletes = self.settings.scope().skips_later_deletes;
+        let mut settings = recreated::settings(self.view, self.link.remade(), skipped_deletes);
         settings.suspend |= self.conditions.borrow().iter().any(|c| c.holds);
         if let Some(FarEnd::S3(end)) = &*self.far_end.borrow() {
             end.apply_window(&mut settings);

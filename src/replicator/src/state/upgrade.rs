@@ -154,10 +154,9 @@ fn exempt_rules(links: &[(LinkId, Checkpoint)], set: &Resources) -> BTreeSet<Str
 
 /// Until its peer had answered, a link under a window assumed that it would send permanent deletes. Their backfill is then
 /// unfinished, so it does not count.
-fn has_sent_deletes(Reach { covered, since, existing }: &Reach) -> bool {
-    let scope = since.as_ref().map(|since| &since.scope).or(covered.as_ref());
-    let before_backfill = existing.as_ref().and_then(|pass| pass.except.as_ref());
-    scope.is_some_and(|it| it.version_deletes) && before_backfill.is_none_or(|it| it.version_deletes)
+fn has_sent_deletes(reach: &Reach) -> bool {
+    let before_backfill = reach.existing.as_ref().and_then(|pass| pass.except.as_ref());
+    reach.scope().is_some_and(|it| it.version_deletes) && before_backfill.is_none_or(|it| it.version_deletes)
 }
 
 #[cfg(test)]

@@ -77,6 +77,22 @@ fn permanent_deletes_go_only_where_they_can_be_undone() {
 }
 
 #[test]
+fn a_restart_widens_no_link_before_its_peer_has_answered() {
+    let scope = |answer, skipped_deletes| {
+        let mut snapshot = site(TO_AMS, "");
+        outcome(&mut snapshot, answer);
+        plan::links(&snapshot, "fra").into_values().next().unwrap().settings_after(skipped_deletes).scope()
+    };
+    let (to_earlier, to_current) = (scope(answer(Protection::default()), false), scope(answer(CURRENT), false));
+    assert!(to_earlier.skips_later_deletes && !to_current.skips_later_deletes);
+
+    for saved in [&to_earlier, &to_current] {
+        assert_eq!(&scope(None, saved.skips_later_deletes), saved);
+    }
+    assert_eq!(scope(answer(CURRENT), true), to_current, "the peer has been upgraded");
+}
+
+#[test]
 fn a_rule_gives_up_its_order_and_its_deletes_only_on_purpose() {
     let per_key = group("buckets: {include: [photos]}, template: {ordering: PerKey}");
     let none = group("template: {ordering: None}");

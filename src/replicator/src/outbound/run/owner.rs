@@ -25,7 +25,7 @@ use futures::future::BoxFuture;
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, BucketInfo};
 use isthmus_journal::{Error, LinkId};
-use isthmus_link::{Checkpoint, Machine, Options};
+use isthmus_link::{Checkpoint, Machine, Options, Reach};
 use isthmus_report::cause::{Failure, JournalCause};
 use isthmus_report::labels::LinkLabels;
 use isthmus_report::{ConditionReport, LinkReport};
@@ -352,7 +352,7 @@ async fn start<'a>(
     id.hash(&mut seed);
     let reach = checkpoint.as_ref().and_then(|c| c.reach.as_ref());
     let recreated = reach.and_then(|reach| reach.since.as_ref()?.remade);
-    let settings = recreated::settings(view, recreated);
+    let settings = recreated::settings(view, recreated, reach.is_some_and(Reach::skips_deletes));
     let mass_deletes = Some(mass_delete::policy(view, bucket.versioned));
     let peer_bucket = view.destination.bucket.clone();
     let mut limits = path.limits.clone();

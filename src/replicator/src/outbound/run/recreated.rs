@@ -28,8 +28,9 @@ pub(crate) fn is_withheld(rule: &Rule, recreated: Option<u64>) -> bool {
 }
 
 /// Returns a link's settings, with the backfill disabled while the objects found in a recreated bucket are skipped.
-pub(crate) fn settings(view: &LinkView, recreated: Option<u64>) -> Settings {
-    let mut settings = view.settings();
+/// `skipped_deletes` is as in [`LinkView::settings_after`].
+pub(crate) fn settings(view: &LinkView, recreated: Option<u64>, skipped_deletes: bool) -> Settings {
+    let mut settings = view.settings_after(skipped_deletes);
     settings.existing_objects &= !is_withheld(&view.rule, recreated);
     settings
 }
