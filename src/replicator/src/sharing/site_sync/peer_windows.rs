@@ -1,12 +1,15 @@
 //! Asks the destinations of written rules whether they keep what is deleted in their buckets, and answers that question.
 //!
 //! A request carries the last answer, and the peer holds it until its answer differs. A change therefore arrives at once.
+//! With many rules that answer has megabytes, so a caller first sends only its digest, and repeats it while nothing changes.
 use crate::sharing::members::Members;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_rule::Resources;
 use isthmus_rule::index::Index;
 use isthmus_rule::link_terms::{Answer, Protection};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +18,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 const TOPIC: &str = "windows";
+/// The request is the digest of the last answer, and the response says whether that still holds. Release 0.4.0 lacks the topic.
+const DIGEST_TOPIC: &str = "windows-digest";
 /// How long a site holds a request whose answer has not changed.
 const HOLD_MAX: Duration = Duration::from_secs(20);
 /// How long a request may take, which includes the hold.
@@ -36,10 +41,28 @@ struct Request {
     reads_keeps_deleted: bool,
 }
 
+impl Request {
+    fn about(buckets: &BTreeSet<String>, last: &Protections) -> Request {
+        let buckets = buckets.iter().map(|name| (name.clone(), last.get(name).copied())).collect();
+        Request { buckets, reads_keeps_deleted: true }
+    }
+
+    /// Returns the request that a digest stands for, if it is that of what the caller was last `told`.
+    fn of_digest(digest: &str, told: &Protections) -> Option<Request> {
+        (digest_of(told) == digest).then(|| Request::about(&told.keys().cloned().collect(), told))
+    }
+}
+
+fn digest_of(protections: &Protections) -> String {
+    hex::encode(Sha256::digest(serde_json::to_vec(protections).expect("the value serializes to JSON")))
+}
+
 pub(super) struct PeerWindows {
     members: Arc<Members>,
     channel: Arc<SiteChannel>,
     published: watch::Receiver<Resources>,
+    /// The last answer to each peer, by the Peer's name.
+    told: Mutex<BTreeMap<String, Protections>>,
 }
 
 impl PeerWindows {
@@ -49,9 +72,11 @@ impl PeerWindows {
         channel: Arc<SiteChannel>,
         published: watch::Receiver<Resources>,
     ) -> Arc<Self> {
-        let service = Arc::new(PeerWindows { members, channel, published });
+        let service = Arc::new(PeerWindows { members, channel, published, told: Mutex::default() });
         let answering = service.clone();
         service.channel.serve(TOPIC, move |caller, request: Request| answering.clone().answer(caller, request));
+        let confirming = service.clone();
+        service.channel.serve(DIGEST_TOPIC, move |caller, digest: String| confirming.clone().confirm(caller, digest));
         service
     }
 
@@ -69,10 +94,8 @@ impl PeerWindows {
     async fn ask(&self, peer: &str, buckets: &BTreeSet<String>) -> Duration {
         let answers = &self.members.rule_windows.answers;
         let last = answers.lock().get(peer).map(|answer| answer.buckets.clone()).unwrap_or_default();
-        let asked = buckets.iter().map(|name| (name.clone(), last.get(name).copied())).collect();
-        let request = Request { buckets: asked, reads_keeps_deleted: true };
 
-        let buckets = match self.channel.call::<_, Protections>(peer, TOPIC, &request, CALL_MAX).await {
+        let buckets = match self.call(peer, buckets, last).await {
             Ok(mut answered) => {
                 // A missing entry would keep the link's deletes waiting.
                 let entries = buckets.iter().map(|name| (name.clone(), answered.remove(name).unwrap_or_default()));
@@ -101,14 +124,41 @@ impl PeerWindows {
         PAUSE
     }
 
+    /// Returns the peer's next answer, which is the `last` one if the peer confirms its digest.
+    async fn call(&self, peer: &str, buckets: &BTreeSet<String>, last: Protections) -> Result<Protections, CallError> {
+        let has_same_buckets = last.keys().eq(buckets);
+        if has_same_buckets {
+            match self.channel.call::<String, bool>(peer, DIGEST_TOPIC, &digest_of(&last), CALL_MAX).await {
+                Ok(true) => return Ok(last),
+                Ok(false) | Err(CallError::Unsupported) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.channel.call(peer, TOPIC, &Request::about(buckets, &last), CALL_MAX).await
+    }
+
     async fn answer(self: Arc<Self>, caller: Caller, request: Request) -> Result<Protections, CallError> {
+        let now = self.hold(&caller.peer, &request).await?;
+        self.told.lock().insert(caller.peer, now.clone());
+        Ok(now)
+    }
+
+    /// Holds a digest like the request that it stands for, and returns whether the answer has stayed the same.
+    async fn confirm(self: Arc<Self>, caller: Caller, digest: String) -> Result<bool, CallError> {
+        let request = self.told.lock().get(&caller.peer).and_then(|told| Request::of_digest(&digest, told));
+        let Some(request) = request else { return Ok(false) };
+        Ok(digest_of(&self.hold(&caller.peer, &request).await?) == digest)
+    }
+
+    /// Returns the answer to a request once it differs from the last one, or after [`HOLD_MAX`].
+    async fn hold(&self, peer: &str, request: &Request) -> Result<Protections, CallError> {
         let deadline = Instant::now() + HOLD_MAX;
         let mut published = self.published.clone();
         loop {
             published.mark_unchanged();
             // The grants of shared buckets are missing at first, which must not be taken for a refusal.
             if !self.members.is_loading() {
-                let now = self.protections(&caller.peer, &request).await?;
+                let now = self.protections(peer, request).await?;
                 let has_changed = request.buckets.iter().any(|(name, last)| last.as_ref() != now.get(name));
                 if has_changed || Instant::now() >= deadline {
                     return Ok(now);
@@ -145,5 +195,22 @@ impl PeerWindows {
             }
         };
         Ok(request.buckets.keys().map(|bucket| (bucket.clone(), protection(bucket))).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_digest_stands_only_for_the_same_buckets_and_answers() {
+        let keeping = Protection { keeps_deleted: Some(true), ..Protection::default() };
+        let told = Protections::from([("photos".to_owned(), keeping)]);
+        let request = Request::of_digest(&digest_of(&told), &told).unwrap();
+        assert_eq!(request.buckets, BTreeMap::from([("photos".to_owned(), Some(keeping))]));
+
+        for other in [("photos".to_owned(), Protection::default()), ("plans".to_owned(), keeping)] {
+            assert!(Request::of_digest(&digest_of(&Protections::from([other])), &told).is_none());
+        }
     }
 }
