@@ -21,6 +21,7 @@ use super::send::import::Importer;
 use super::send::limits::SiteLimits;
 use super::send::link_watch::LinkWatch;
 use crate::sharing::members::clearance::Clearance;
+use crate::sharing::members::rule_windows::cloud_of;
 use crate::state::suspensions::SuspensionStore;
 use crate::state::tasks::Tasks;
 use isthmus_backend::external::ExternalStore;
@@ -507,8 +508,7 @@ async fn run_after(former: Option<JoinHandle<()>>, mut owner: Box<Owner>, import
 fn s3_target_report(doc: &ForeignDoc, links: &BTreeMap<LinkName, LinkHandle>) -> PeerReport {
     let its_links: Vec<&LinkHandle> = links.iter().filter(|(name, _)| name.peer == doc.name).map(|(_, l)| l).collect();
     // A cloud is known by its address, also while it is down.
-    let cloud = isthmus_backend::s3::cloud_name(&doc.endpoint, &doc.region)
-        .filter(|_| doc.dialect == isthmus_rule::Dialect::Auto);
+    let cloud = cloud_of(doc);
     let failure = its_links.iter().find_map(|link| link.failure.borrow().clone());
     PeerReport {
         peer: doc.name.clone(),

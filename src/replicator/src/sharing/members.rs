@@ -3,7 +3,7 @@
 pub(crate) mod clearance;
 mod describe;
 mod mass_deletes;
-mod rule_windows;
+pub(crate) mod rule_windows;
 
 use isthmus_backend::{Error, Provisioning, Store};
 use isthmus_peer::channel::SiteChannel;

@@ -5,17 +5,16 @@
 use super::begin::{Blocked, Loaded};
 use super::old_brake;
 use crate::outbound::resources::SiteResources;
+use crate::sharing::members::rule_windows::cloud_of;
 use crate::state::suspensions::{Subject, SuspensionStore, Suspensions};
-use isthmus_backend::s3::cloud_name;
 use isthmus_journal::LinkId;
 use isthmus_link::{DeleteHold, MassDeletePolicy, Record};
 use isthmus_rule::plan::LinkView;
-use isthmus_rule::{Dialect, Direction, FarDoc};
+use isthmus_rule::{Direction, FarDoc};
 
 /// Returns how a link treats a mass delete. `is_versioned` describes the local bucket.
 pub(super) fn policy(view: &LinkView, is_versioned: bool) -> MassDeletePolicy {
-    let is_target_without_versions = matches!(&view.peer, FarDoc::S3(target)
-        if target.dialect == Dialect::Auto && cloud_name(&target.endpoint, &target.region).is_some());
+    let is_target_without_versions = matches!(&view.peer, FarDoc::S3(target) if cloud_of(target).is_some());
     let stops = destroys(view.rule.direction, is_target_without_versions, is_versioned);
     MassDeletePolicy { stops, ..MassDeletePolicy::DEFAULT }
 }

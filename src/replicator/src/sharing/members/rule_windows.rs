@@ -3,7 +3,7 @@ use super::Members;
 use isthmus_backend::s3::cloud_name;
 use isthmus_report::consistency::{PeerWindow, WindowState};
 use isthmus_rule::link_terms::{self, Answer, Applied, Knowledge, LinkWindow, Windowless};
-use isthmus_rule::{ForeignDoc, Resources, Rule};
+use isthmus_rule::{Dialect, ForeignDoc, Resources, Rule};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -23,8 +23,14 @@ impl RuleWindows {
     }
 }
 
+/// Returns the name of a target's cloud, if it holds only the current object of each key. With an explicit dialect, it is a
+/// versioned S3 target at any address.
+pub(crate) fn cloud_of(target: &ForeignDoc) -> Option<&'static str> {
+    if target.dialect == Dialect::Auto { cloud_name(&target.endpoint, &target.region) } else { None }
+}
+
 fn kind_of(target: &ForeignDoc) -> Windowless {
-    if cloud_name(&target.endpoint, &target.region).is_some() { Windowless::CloudTarget } else { Windowless::S3Target }
+    if cloud_of(target).is_some() { Windowless::CloudTarget } else { Windowless::S3Target }
 }
 
 impl Members {
@@ -79,4 +85,31 @@ fn describe(rule: &Rule, peer: &str, LinkWindow { state, withholds_deletes }: Li
     // A rule that never asked for permanent deletes must not degrade its site in the middle of an upgrade.
     let lets_sites_differ = has_window && rule.active_active && loses_deletes && has_declined;
     Some(PeerWindow { state, message, lets_sites_differ })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use isthmus_rule::changes::{ChangesDoc, EventsDoc};
+
+    #[test]
+    fn a_target_with_an_explicit_dialect_hides_deletes_at_any_address() {
+        let target = |dialect| ForeignDoc {
+            name: "cold".into(),
+            endpoint: "https://storage.googleapis.com".into(),
+            region: "auto".into(),
+            path_style: true,
+            credentials_secret: None,
+            ca: None,
+            dialect,
+            probe_interval_millis: 1_000,
+            probe_timeout_millis: 1_000,
+            probe_failures: 1,
+            changes: ChangesDoc { scan_interval_millis: 1_000, events: EventsDoc::Off },
+            suspend: false,
+            bandwidth: None,
+        };
+        assert_eq!(kind_of(&target(Dialect::Auto)), Windowless::CloudTarget);
+        assert_eq!(kind_of(&target(Dialect::Aws)), Windowless::S3Target);
+    }
 }
