@@ -150,6 +150,8 @@ pub struct Offer {
 #[serde(default)]
 pub struct Terms {
     pub route: Route,
+    /// All buckets at that peer to which the local one is sent.
+    pub peer_buckets: BTreeSet<String>,
     /// The peer's site ID.
     pub site: String,
     pub sends: bool,

@@ -146,7 +146,10 @@ impl Received {
             }
         }
 
-        for entry in self.entries.iter_mut().filter(|entry| entry.route.as_ref() == Some(&terms.route)) {
+        // If a rule now has another bucket of the peer as its destination, no offer comes from the former one.
+        let is_former = |route: &Route| route.peer == terms.route.peer && !terms.peer_buckets.contains(&route.bucket);
+        let needs_confirmation = |route: &Route| *route == terms.route || is_former(route);
+        for entry in self.entries.iter_mut().filter(|entry| entry.route.as_ref().is_some_and(needs_confirmation)) {
             if !confirmed.iter().any(|it| entry.has_register_of(it)) {
                 entry.leave_behind(now);
             }

@@ -243,6 +243,23 @@ fn a_site_lifts_the_restrictions_of_another_only_after_removing_it() {
 }
 
 #[test]
+fn restrictions_are_left_behind_when_the_rule_moves_to_another_bucket_of_the_peer() {
+    let mut world = World::restricted();
+    world.send(0, 1);
+    let route = Route { peer: "fra".into(), bucket: "new".into() };
+    let to = |buckets: &[&str]| {
+        let peer_buckets = buckets.iter().map(|it| it.to_string()).collect();
+        Terms { route: route.clone(), peer_buckets, ..terms(0) }
+    };
+    world.merge(1, &to(&["fra", "new"]), &Offer::default());
+    assert_eq!(world.kinds(1), KINDS);
+
+    world.merge(1, &to(&["new"]), &Offer::default());
+    world.write(1, Kind::Deny, None);
+    assert_eq!(world.kinds(1), [Kind::PublicAccessBlock]);
+}
+
+#[test]
 fn a_rebuilt_site_gets_back_its_access_restrictions_and_can_remove_them() {
     let mut world = World::restricted();
     let chain = [(0, 1), (1, 2)];
