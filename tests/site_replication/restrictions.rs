@@ -83,6 +83,11 @@ async fn restrictions_precede_later_objects_and_end_where_they_were_set() {
         assert!(!set_policy(ams, bucket, &[statement("Allow", "s3:GetObject", &format!("{bucket}/*"))]).await);
         let shown = ams.run(&format!("bucket show {bucket}"), 0).await;
         assert_contains(&shown, &["policy           none", "Deny statements from fra", "expiry rules from fra"]);
+
+        let removed = ams.run(&format!("bucket expire {bucket} --prefix hr/ --after none"), 0).await;
+        assert_contains(&removed, &["the expiry rules from fra still apply"]);
+        let removed = ams.run(&format!("bucket set {bucket} --policy none"), 0).await;
+        assert_contains(&removed, &["the Deny statements from fra still apply"]);
     }
     fra.until_prints("peer verify ams", &["EQUAL"]).await;
 

@@ -1,5 +1,5 @@
 //! `isthmus bucket expire`: sets the lifecycle rules that delete by age, and keeps the bucket's other rules.
-use super::settings::wrap;
+use super::settings::{warn_of_restrictions, wrap};
 use super::{Bucket, NONE, OneBucket};
 use crate::bucket::lifecycle;
 use crate::object;
@@ -9,6 +9,7 @@ use isthmus_rule::days::parse_days;
 use quick_xml::escape::escape;
 use storage_core::lifecycle::TransitionMinimum;
 use storage_core::percent::encode_path;
+use storage_core::restrictions::Kind;
 
 /// An age in days, or `None` to remove the rule.
 type Days = Option<u32>;
@@ -62,6 +63,7 @@ impl Args {
         let bucket = Bucket::at(self.bucket)?;
         let held = bucket.send(Method::GET, "?lifecycle", &[], "").await?.unwrap_or_default();
         let rules = edit(&held, &self.prefix.unwrap_or_default(), [self.after, self.noncurrent, self.uploads]);
+        warn_of_restrictions(&bucket, Kind::Expiry).await;
         if rules.is_empty() {
             bucket.write("?lifecycle", None).await?;
             return Ok(bucket.done("has no lifecycle rules"));

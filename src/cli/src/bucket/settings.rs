@@ -8,10 +8,12 @@ use crate::shared::socket::Error;
 use anyhow::{Context, bail};
 use hyper::Method;
 use isthmus_support::exit;
+use isthmus_support::words::printable;
 use quick_xml::escape::escape;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::path::Path;
+use storage_core::restrictions::Kind;
 
 /// The body of the S3 request that writes a setting, or `None` to remove the setting.
 type Document = Option<String>;
@@ -94,6 +96,7 @@ impl Settings {
         } else {
             self.retention
         };
+        let removals = [(Kind::Expiry, self.lifecycle.is_some()), (Kind::Deny, matches!(policy, Some(Ok(None))))];
         let changes = [
             ("?versioning", self.versioning.map(|switch| Some(versioning(switch)))),
             ("?encryption", self.encryption),
@@ -111,6 +114,11 @@ impl Settings {
             }
             written?;
             saved.push(&query[1..]);
+        }
+        for (kind, is_removed) in removals {
+            if is_removed {
+                warn_of_restrictions(bucket, kind).await;
+            }
         }
         Ok(bucket.done("changed"))
     }
@@ -145,6 +153,15 @@ async fn facts(bucket: &Bucket) -> anyhow::Result<Json> {
     let path = format!("{}?bucket={}", isthmus_admin::api::PERMISSIONS, bucket.name);
     let (_, body) = tokio::time::timeout(TIMEOUT, bucket.remote.send(Method::GET, &path, &[], "".into())).await??;
     Ok(serde_json::from_slice::<Json>(&body)?["bucket"].clone())
+}
+
+/// Names the restrictions of other sites that a change of the bucket's own setting leaves in force, as far as the store says.
+pub(super) async fn warn_of_restrictions(bucket: &Bucket, kind: Kind) {
+    let facts = facts(bucket).await.unwrap_or_default();
+    let of_kind = facts["restrictions"].as_array().into_iter().flatten().filter(|it| it["kind"] == json!(kind));
+    for summary in of_kind.filter_map(|it| it["summary"].as_str()) {
+        eprintln!("WARNING  the {} still apply; change them at that site", printable(summary));
+    }
 }
 
 /// Returns what those facts say about the bucket's windows: `history_days`, `history_source` and `recovery_source`.
