@@ -52,6 +52,16 @@ await run({
     assert.equal(await ams.read(bucket, "cat.txt"), "one");
   },
 
+  async "the settings show the restrictions of the other site"() {
+    const Statement = { Effect: "Deny", Principal: "*", Action: "s3:GetObject", Resource: `arn:aws:s3:::${bucket}/secret/*` };
+    await fra.go("/settings", { bucket });
+    await fra.sees("replicate it in both directions");
+    await fra.fill({ "Policy in JSON": JSON.stringify({ Version: "2012-10-17", Statement: [Statement] }) });
+    await fra.follow("Save policy");
+    const page = async () => (await ams.send("GET", "/settings", { bucket })).text();
+    await until("the restriction", async () => (await page()).includes("Also in force here: Deny statements from fra"));
+  },
+
   async "a version that is deleted at one site disappears at the other"() {
     const key = "plan.txt";
     for (const text of ["good", "mistake", "worse"]) await fra.put(bucket, key, text);
