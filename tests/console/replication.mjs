@@ -75,7 +75,7 @@ await run({
     await fra.go("/object", { bucket, key });
     await fra.inspect("object-kept");
     await fra.click("Delete version");
-    await fra.sees("The delete also reaches ams");
+    await fra.sees("Only a recovery window can undo that. The delete also reaches ams");
     await fra.follow("Restore previous");
     await until("the restored version", async () => (await ams.read(bucket, key)) === "good");
   },

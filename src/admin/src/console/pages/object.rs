@@ -87,7 +87,7 @@ fn return_to_object_page(visit: &Visit<'_>, version: &str, notice: &str) -> Repl
 pub async fn delete(visit: &Visit<'_>) -> Result<Reply> {
     visit.client.delete(&visit.object_path("")?).await?;
     if visit.params.has("version") {
-        return Ok(return_to_object_page(visit, "", "The version was permanently deleted at this site."));
+        return Ok(return_to_object_page(visit, "", "The version was permanently deleted."));
     }
     let folder = url("/browse", &[("bucket", visit.bucket()), ("prefix", folder_of(visit.params.text("key")))]);
     Ok(Reply::done(folder, "The object was deleted."))
