@@ -124,7 +124,7 @@ async fn safety_needs_no_option_and_cannot_be_turned_off() {
     assert!(pair.run("fra", "replicate photos --with ams --version-deletes", 0).starts_with("REPLICATED"));
     for (options, reason) in [
         ("--all --with ams --no-version-deletes", "can no longer stay at one site"),
-        ("--all --recovery-window none", "use --recovery-window auto"),
+        ("--all --recovery-window none", "replicate BUCKET --recovery-window 1d"),
         ("photos --recovery-window none", "bucket photos is replicated"),
         ("photos --with ams --recovery-window none", "needs a recovery window"),
     ] {

@@ -219,9 +219,12 @@ impl SiteReplication<'_> {
         } else if request.peers.is_empty() && members.is_empty() && flows.is_empty() {
             request.spec.insert(window::FIELD.into(), Json::Null);
         } else {
-            return Err(Error::Conflict(format!(
-                "this site replicates buckets, and {REASON}. To return to the default length, use --recovery-window auto"
-            )));
+            let remedy = if request.peers.is_empty() && self.windows().general.is_empty() {
+                "To keep less in a bucket, run: isthmus replicate BUCKET --recovery-window 1d"
+            } else {
+                "To return to the default length, use --recovery-window auto"
+            };
+            return Err(Error::Conflict(format!("this site replicates buckets, and {REASON}. {remedy}")));
         }
         Ok(request)
     }
