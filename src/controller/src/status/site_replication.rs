@@ -6,7 +6,7 @@ use super::stalled::stalled;
 use super::team::bounded;
 use super::view::View;
 use isthmus_report::consistency::summary;
-use isthmus_report::site_replication::{MemberReport, SiteReplicationReport};
+use isthmus_report::site_replication::{Allowed, MemberReport, SiteReplicationReport};
 use isthmus_rule::resource::site_replication::{SitePeerStatus, SiteReplicationStatus};
 use isthmus_rule::site_replication::{SiteGroup, is_generated};
 use isthmus_rule::watch_kube::Object;
@@ -37,15 +37,8 @@ pub(crate) fn status(
         None => verdict("Ready", "True", "Replicating", ""),
     }));
     let agreed = Vec::from_iter(names.iter().filter_map(|name| report.member(name)).map(MemberReport::agreed));
-    let only_receives = agreed.iter().any(|it| it.receives) && !agreed.iter().any(|it| it.sends && it.receives);
-    all.push(if recovers || spec.is_some_and(|spec| spec.history_window.is_some()) {
-        verdict("HistoryBounded", "True", "HistoryWindow", "")
-    } else if only_receives {
-        let message = "the default recovery window has no time limit at a site that only receives";
-        verdict("HistoryBounded", "False", "NoHistoryWindow", message)
-    } else {
-        verdict("HistoryBounded", "True", "DefaultWindow", "")
-    });
+    let has_window = recovers || spec.is_some_and(|spec| spec.history_window.is_some());
+    all.push(history_bounded(has_window, view.report.external_store.is_some(), &agreed));
     let replicas = view.report.consistency.iter().filter(|it| is_generated(&it.rule) && names.contains(&&it.peer));
     all.extend(summary(replicas).map(consistent));
     let peers_ready = format!("{}/{}", states.iter().filter(|state| state.is_true()).count(), states.len());
@@ -59,6 +52,21 @@ pub(crate) fn status(
     SiteReplicationStatus { observed_generation, conditions, peers_ready, peers: peers.collect() }
 }
 
+/// Says whether a window expires old versions. `agreed` has the terms with each peer.
+fn history_bounded(has_window: bool, is_external: bool, agreed: &[Allowed]) -> ConditionDraft {
+    let only_receives = agreed.iter().any(|it| it.receives) && !agreed.iter().any(|it| it.sends && it.receives);
+    let unbounded = |message: &str| verdict("HistoryBounded", "False", "NoHistoryWindow", message);
+    if has_window {
+        verdict("HistoryBounded", "True", "HistoryWindow", "")
+    } else if is_external {
+        unbounded("an external store has no recovery window, so only its own lifecycle rules expire old versions")
+    } else if only_receives {
+        unbounded("the default recovery window has no time limit at a site that only receives")
+    } else {
+        verdict("HistoryBounded", "True", "DefaultWindow", "")
+    }
+}
+
 fn peer_ready_condition(view: &View<'_>, member: Option<&MemberReport>) -> ConditionDraft {
     let Some(member) = member else {
         return verdict("Ready", "Unknown", "NotActive", "the peer is not an active member");
@@ -69,4 +77,17 @@ fn peer_ready_condition(view: &View<'_>, member: Option<&MemberReport>) -> Condi
     let links =
         Vec::from_iter(view.report.links.iter().filter(|link| link.peer == member.peer && is_generated(&link.rule)));
     replicating(&[stalled(&links, view.report)], false, &links)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_window_bounds_neither_a_backup_nor_an_external_store() {
+        let two_way = Allowed { sends: true, receives: true, ..Allowed::default() };
+        assert!(history_bounded(false, false, &[two_way]).is_true());
+        assert!(!history_bounded(false, true, &[two_way]).is_true());
+        assert!(!history_bounded(false, false, &[Allowed { sends: false, ..two_way }]).is_true());
+    }
 }
