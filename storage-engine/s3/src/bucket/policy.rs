@@ -32,7 +32,8 @@ pub async fn set(handler: &S3Handler, input: PutBucketPolicyInput) -> S3Result<(
     let is_public = check(&input.policy, &input.bucket, &handler.accounts.now().users)?;
     json::parse::<IgnoredAny>(&input.policy).map_err(|why| malformed(&format!("The policy is ambiguous: {why}.")))?;
     if is_public && handler.rules(&input.bucket).await?.block.block_public_policy == Some(true) {
-        let why = "Public policies are blocked by the BlockPublicPolicy setting of the bucket.";
+        let why =
+            "Public policies are blocked by the BlockPublicPolicy setting of the bucket, here or at a two-way peer.";
         return Err(s3_error!(AccessDenied, "{why}"));
     }
     handler.set_rule(&input.bucket, DocumentKind::Policy, Some(input.policy)).await?;

@@ -175,7 +175,8 @@ pub fn check_uncounted(list: &Acl, bucket_owner: &str, is_public: bool) -> S3Res
 /// Refuses a public ACL if the bucket's public access block forbids it.
 fn check_block(list: &Acl, rules: &BucketRules) -> S3Result<()> {
     if list.is_public() && rules.block.block_public_acls == Some(true) {
-        return Err(s3_error!(AccessDenied, "Public ACLs are blocked by the BlockPublicAcls setting of the bucket."));
+        let why = "Public ACLs are blocked by the BlockPublicAcls setting of the bucket, here or at a two-way peer.";
+        return Err(s3_error!(AccessDenied, "{why}"));
     }
     Ok(())
 }
