@@ -55,7 +55,7 @@ pub struct Lengths {
     /// The last write of each site.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     chosen: BTreeMap<String, Length>,
-    /// The longest write of each site that has arrived through a peer which may not shorten the window.
+    /// The longest write of each site that may not shorten the window, because of its age or of the peer that has sent it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     minimums: BTreeMap<String, Length>,
 }
@@ -82,6 +82,11 @@ impl Lengths {
         }
         let last = self.chosen.get(site).map_or(0, |it| it.hlc);
         self.chosen.insert(site.into(), Length { hlc: hlc.max(last.saturating_add(1)), days });
+    }
+
+    /// Records a write of `site` that counts only where it keeps more, until that site writes again.
+    pub fn write_minimum(&mut self, site: &str, days: u32, hlc: u64) {
+        self.minimums.insert(site.into(), Length { hlc, days: Some(days) });
     }
 
     /// Returns the length that replaces the window of a site. Of concurrent writes, the longest counts.

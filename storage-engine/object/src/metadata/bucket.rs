@@ -461,11 +461,15 @@ fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
         packed_through: packed_through.transpose().map_err(|_| broken(PACKED_THROUGH))?,
         migration: migration.transpose().map_err(|_| broken(MIGRATION))?,
     };
-    let sharing = fields.get(SHARING).map(|json| serde_json::from_str::<Sharing>(json).map(Arc::new));
-    let sharing = sharing.transpose().map_err(|_| broken(SHARING))?;
+    let sharing = fields.get(SHARING).map(|json| serde_json::from_str::<Sharing>(json));
+    let mut sharing = sharing.transpose().map_err(|_| broken(SHARING))?;
     if !fields.contains_key(VERSIONING_REQUESTED) {
-        complete_earlier_bucket(&mut bucket, sharing.as_deref());
+        complete_earlier_bucket(&mut bucket, sharing.as_ref());
+        if let Some(sharing) = &mut sharing {
+            sharing.has_earlier_window = sharing.recovery.is_some();
+        }
     }
+    let sharing = sharing.map(Arc::new);
     Ok(StoredBucket { bucket, sharing, order: document.order.clone(), is_marked: fields.contains_key(MARKED) })
 }
 

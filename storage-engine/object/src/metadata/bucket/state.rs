@@ -105,6 +105,9 @@ pub struct Sharing {
     /// The length that this site's resources last gave the bucket by name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub declared_days: Option<u32>,
+    /// Whether an earlier release has set the recovery window, and this one has yet to record the bucket's own length.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_earlier_window: bool,
     /// The one-way sources at which versioning was asked for. Each gets that back after it has lost its data.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub versioning_sources: BTreeSet<String>,
@@ -144,9 +147,17 @@ impl Sharing {
 
     /// Records the length that this site's resources give the bucket by name, as a write of `site` if it has changed.
     pub fn declare_days(&mut self, days: Option<u32>, site: &str, now: Hlc) {
-        if self.declared_days != days {
-            self.declared_days = days;
-            self.lengths.write(site, days, now.bits());
+        let has_earlier_window = std::mem::take(&mut self.has_earlier_window);
+        if self.declared_days == days {
+            return;
+        }
+        self.declared_days = days;
+
+        // A length from before the upgrade was chosen for this site alone, so it must not expire versions at another.
+        let is_earlier = has_earlier_window && self.recovery.map(|window| window.days) == days;
+        match days {
+            Some(days) if is_earlier => self.lengths.write_minimum(site, days, now.bits()),
+            _ => self.lengths.write(site, days, now.bits()),
         }
     }
 

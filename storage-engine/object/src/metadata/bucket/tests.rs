@@ -60,6 +60,25 @@ async fn a_bucket_of_an_earlier_release_goes_on_as_it_did() {
 }
 
 #[tokio::test]
+async fn a_length_from_before_the_upgrade_shortens_no_window_of_a_peer_until_it_is_changed() {
+    let set = Set::new();
+    let objects = set.start();
+    let bucket = objects.buckets.new_bucket("abc", ON);
+    let mut earlier = Sharing::alone(&bucket);
+    earlier.set_recovery(Some(1), Hlc::from_millis(1));
+    let mut content = to_content(&bucket, Some(&earlier), false);
+    content.fields.remove(VERSIONING_REQUESTED);
+    objects.buckets.swap_bucket("abc", None, Some(&content)).await.unwrap();
+
+    let held = objects.buckets.stored_bucket("abc").await.unwrap();
+    let mut sharing = held.sharing.as_deref().cloned().unwrap();
+    for (days, expected) in [(1, (None, Some(1))), (1, (None, Some(1))), (2, (Some(2), None))] {
+        sharing.declare_days(Some(days), "fra", Hlc::from_millis(5));
+        assert_eq!((sharing.lengths.days(), sharing.lengths.minimum_days()), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_length_does_not_change_since_when_an_earlier_bucket_takes_permanent_deletes() {
     use storage_core::shared_buckets::{Subject, UNLIMITED_DAYS, Window, Windows};
     let set = Set::new();
