@@ -174,14 +174,18 @@ impl Windows {
         let longest = covering().max_by_key(|it| it.days);
         let is_explicit = named.map_or(longest.is_some(), |named| named.days.is_some());
 
-        // A team's claim replaces the history windows of replication. A site's does not apply to versions that were asked for.
+        // A team's claim replaces the history windows of replication.
         let of_class = subject.claimed_history_days.or(subject.class_history_days).map(|days| (days, class));
         let of_site = subject.shared_history_days.filter(|_| subject.claimed_history_days.is_none());
+        let of_site = of_site.map(|days| (days, None));
         let of_windows = covering().filter_map(|it| Some((it.history_days?, it.class.as_deref())));
-        let of_windows = of_windows.filter(|(_, class)| class.is_some() || !keeps_versions);
-        let of_site = of_site.filter(|_| !keeps_versions).map(|days| (days, None));
-        let chosen = of_windows.chain(of_site).chain(of_class).max_by_key(|(days, _)| *days);
-        let chosen = chosen.filter(|_| kept_by.is_none());
+        let longest_history = of_windows.chain(of_site).chain(of_class).max_by_key(|(days, _)| *days);
+
+        // Only a team's history window expires versions that were asked for, but a longer one of the site still delays that.
+        let has_team_history =
+            of_class.is_some() || covering().any(|it| it.class.is_some() && it.history_days.is_some());
+        let may_expire = kept_by.is_none() && (has_team_history || !keeps_versions);
+        let chosen = longest_history.filter(|_| may_expire);
 
         // An administrator who has limited the history of a backup does not want it kept for ever out of sight.
         let by_default = match (subject.default_days, chosen) {
@@ -363,8 +367,19 @@ mod tests {
         let asked = Subject { keeps_versions: true, shared_history_days: Some(90), ..replicated(DEFAULT_DAYS) };
         assert_eq!(days(&windows, asked), (Some(30), None));
         assert_eq!(days(&windows, Subject { class: Some("gold"), ..asked }), (Some(60), None));
+
+        let (windows, asked) = (site(None, Overrides::default()), Subject { shared_history_days: None, ..asked });
         assert_eq!(days(&windows, Subject { class_history_days: Some(40), ..asked }), (Some(30), Some(40)));
         assert_eq!(days(&windows, Subject { claimed_history_days: Some(3), ..asked }), (Some(30), Some(30)));
+    }
+
+    #[test]
+    fn asking_for_versioning_does_not_shorten_the_history_of_a_team() {
+        let windows = site(Some(90), Overrides::default());
+        for keeps_versions in [false, true] {
+            let claimed = Subject { keeps_versions, claimed_history_days: Some(40), ..replicated(DEFAULT_DAYS) };
+            assert_eq!(days(&windows, claimed), (Some(30), Some(90)));
+        }
     }
 
     #[test]
