@@ -81,6 +81,8 @@ pub struct Subject<'a> {
     pub class_history_days: Option<u32>,
     /// The longest history window of the site replications that share the bucket.
     pub shared_history_days: Option<u32>,
+    /// The history of a bucket that is no longer shared, if that was longer than its default window.
+    pub former_history_days: Option<u32>,
     /// Whether anybody has asked for versioning or Object Lock.
     pub keeps_versions: bool,
     pub is_replicated: bool,
@@ -206,6 +208,9 @@ impl Windows {
             (None, None) => (None, Source::Default),
         };
 
+        // The default window outlives the peers, and must not then expire what the site's longer history has kept.
+        let keeps_former_history = !is_explicit && subject.former_history_days > recovery_days;
+
         // An explicit window lengthens a shorter history. Under a default one, the expired versions are kept out of sight.
         let (history_days, history_source) = match (kept_by, chosen) {
             (Some(resource), _) => (None, Source::Bucket(resource)),
@@ -214,6 +219,7 @@ impl Windows {
             }
             (None, None) if keeps_versions => (None, Source::Versioning),
             (None, None) if recovery_days.is_none() => (None, Source::Default),
+            (None, None) if keeps_former_history => (subject.former_history_days, Source::Site),
             (None, _) => (recovery_days.filter(|days| *days != UNLIMITED_DAYS), Source::RecoveryWindow),
         };
 

@@ -64,6 +64,21 @@ async fn only_a_two_way_peer_that_shares_settings_shortens_a_window() {
 }
 
 #[tokio::test]
+async fn the_end_of_the_last_peer_does_not_shorten_the_history_to_the_default_window() {
+    let fra = store("fra", everything()).await;
+    fra.create().await;
+    configure(&fra, Scope { history_days: Some(90), ..everything() }, None).await;
+    assert_eq!(days(&fra).await, (Some(30), Some(90)));
+
+    let (windows, flows) = (Windows::default(), Flows::default());
+    fra.ask(Request::ConfigureDefaults { peers: Default::default(), windows, flows }).await;
+    assert_eq!(days(&fra).await, (Some(30), Some(90)));
+
+    configure(&fra, everything(), None).await;
+    assert_eq!(days(&fra).await, (Some(30), Some(30)));
+}
+
+#[tokio::test]
 async fn a_copy_from_an_earlier_release_keeps_its_versions_unless_a_window_expires_them_there() {
     for (expires_there, history_days) in [(false, None), (true, Some(30))] {
         let (fra, ams) = (store("fra", everything()).await, store("ams", everything()).await);

@@ -137,12 +137,20 @@ impl Sharing {
         Subject {
             bucket: &bucket.name,
             claimed_history_days: self.claimed_days(),
+            former_history_days: self.former_history_days(),
             keeps_versions: bucket.keeps_versions(),
             default_days: self.default_days,
             peer_days: self.lengths.days(),
             minimum_days: self.lengths.minimum_days(),
             ..Subject::default()
         }
+    }
+
+    /// Returns the days of a site's history window that was longer than the default window when the bucket's sharing ended.
+    fn former_history_days(&self) -> Option<u32> {
+        let (history, recovery) = self.window.zip(self.recovery)?;
+        let was_longer = recovery.is_default && history.days > recovery.days;
+        (was_longer && !self.is_selected && self.team.is_none()).then_some(history.days)
     }
 
     /// Records the length that this site's resources give the bucket by name, as a write of `site` if it has changed.
