@@ -113,8 +113,7 @@ impl Remover<'_> {
         }
 
         // A configuration that the source has copied here must not limit what its backup keeps.
-        let document = self.writer.buckets.bucket_document_of(bucket, DocumentKind::Lifecycle).await?;
-        let is_own = document.is_some_and(|it| it.stamp.origin == self.writer.origin);
+        let is_own = self.writer.buckets.is_own_document(bucket, DocumentKind::Lifecycle).await?;
         Ok(if is_own { Keeping::ByOwnRule(hidden_by) } else { Keeping::SinceHidden(hidden_by) })
     }
 

@@ -24,6 +24,8 @@ pub struct StoredDocument {
     pub as_sent: Option<Register>,
     /// Whether its restrictions apply at the bucket's other sites. Those of an earlier release and of a one-time copy do not.
     pub is_for_peers: bool,
+    /// Whether it is a one-time copy of another site's, although it has this site's stamp.
+    is_copy: bool,
     /// Identifies this state of the system object, for compare-and-set.
     pub order: Order,
 }
@@ -33,12 +35,14 @@ impl StoredDocument {
         let as_sent = held.content.fields.get(AS_SENT).map(|json| serde_json::from_str::<Register>(json)).transpose();
         let as_sent = as_sent.map_err(|_| Error::Corrupt(format!("cannot decode system object {}", held.key)))?;
         let is_for_peers = held.content.fields.contains_key(FOR_PEERS);
-        Ok(StoredDocument { document: read(kind, &held)?, as_sent, is_for_peers, order: held.order })
+        let is_copy = held.content.fields.contains_key(COPY);
+        Ok(StoredDocument { document: read(kind, &held)?, as_sent, is_for_peers, is_copy, order: held.order })
     }
 }
 
 /// The names of the fields in a configuration's system object.
 const AS_SENT: &str = "as_sent";
+const COPY: &str = "copy";
 const FOR_PEERS: &str = "for_peers";
 const TEXT: &str = "text";
 const HLC: &str = "hlc";
@@ -63,6 +67,13 @@ impl Buckets {
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn stamped_document(&self, bucket: &str, kind: DocumentKind) -> Result<Option<BucketDocument>, Error> {
         self.bucket_document_of(&self.bucket_to_read(bucket).await?, kind).await
+    }
+
+    /// Whether a configuration was written at this site, and is no copy of another site's.
+    pub(crate) async fn is_own_document(&self, bucket: &Bucket, kind: DocumentKind) -> Result<bool, Error> {
+        let held = self.system.document(&key(bucket.id, kind)).await?;
+        let stored = held.map(|held| StoredDocument::read(kind, held)).transpose()?;
+        Ok(stored.is_some_and(|it| !it.is_copy && it.document.stamp.origin == self.system.origin))
     }
 
     /// Returns the restrictions of other sites that are in force in a bucket.
@@ -125,7 +136,7 @@ impl Buckets {
         kind: DocumentKind,
         edit: EditText<'_>,
     ) -> Result<(), Error> {
-        self.edit_document(bucket, kind, edit, true).await
+        self.edit_document(bucket, kind, edit, FOR_PEERS).await
     }
 
     /// Sets a one-time copy of another site's configuration. It restricts no other site, or it would outlast the original there.
@@ -138,7 +149,7 @@ impl Buckets {
         kind: DocumentKind,
         text: Option<String>,
     ) -> Result<(), Error> {
-        self.edit_document(bucket, kind, &|_| text.clone(), false).await
+        self.edit_document(bucket, kind, &|_| text.clone(), COPY).await
     }
 
     async fn edit_document(
@@ -146,14 +157,14 @@ impl Buckets {
         bucket: &str,
         kind: DocumentKind,
         edit: EditText<'_>,
-        is_for_peers: bool,
+        mark: &str,
     ) -> Result<(), Error> {
         let write = |held: Option<&BucketDocument>| {
             let above = held.map_or(Hlc::ZERO, |held| held.stamp.hlc);
             let stamp = Stamp::new(self.system.sets.clock.stamp(above), self.system.origin.clone());
             Some(BucketDocument { kind, stamp, text: edit(held.and_then(|held| held.text.as_deref())) })
         };
-        self.change_document(bucket, kind, &write, is_for_peers).await.map(|_| ())
+        self.change_document(bucket, kind, &write, mark).await.map(|_| ())
     }
 
     /// Merges a bucket configuration from another site with the local one: the last writer wins. Returns whether the
@@ -167,7 +178,7 @@ impl Buckets {
         }
         let write =
             |held: Option<&BucketDocument>| held.is_none_or(|held| document.wins_over(held)).then(|| document.clone());
-        self.change_document(bucket, document.kind, &write, true).await
+        self.change_document(bucket, document.kind, &write, FOR_PEERS).await
     }
 
     /// Replaces a bucket configuration with the result of `change`, unless that is `None`. Returns whether it was
@@ -177,7 +188,7 @@ impl Buckets {
         name: &str,
         kind: DocumentKind,
         change: &(dyn Fn(Option<&BucketDocument>) -> Option<BucketDocument> + Sync),
-        is_for_peers: bool,
+        mark: &str,
     ) -> Result<bool, Error> {
         let bucket = self.bucket_by_name(name).await?;
         for _ in 0..RACES_MAX {
@@ -191,7 +202,7 @@ impl Buckets {
                 return Err(Error::Invalid(why));
             }
             let seen = held.map(|(_, order)| order);
-            match self.swap_configuration(&bucket, &document, None, is_for_peers, seen.as_ref()).await {
+            match self.swap_configuration(&bucket, &document, None, Some(mark), seen.as_ref()).await {
                 Err(err) if is_race(&err) => {}
                 Err(err) => return Err(err),
                 Ok(()) => return self.confirm_bucket(&bucket).await.map(|()| true),
@@ -231,20 +242,22 @@ impl Buckets {
         as_sent: Option<&Register>,
         seen: Option<&Order>,
     ) -> Result<(), Error> {
-        self.swap_configuration(bucket, document, as_sent, true, seen).await
+        self.swap_configuration(bucket, document, as_sent, Some(FOR_PEERS), seen).await
     }
 
     /// Gives a bucket that is created again a configuration exactly as it was.
     pub(crate) async fn revive_document(&self, bucket: &Bucket, stored: &StoredDocument) -> Result<(), Error> {
-        self.swap_configuration(bucket, &stored.document, stored.as_sent.as_ref(), stored.is_for_peers, None).await
+        let mark = if stored.is_copy { Some(COPY) } else { stored.is_for_peers.then_some(FOR_PEERS) };
+        self.swap_configuration(bucket, &stored.document, stored.as_sent.as_ref(), mark, None).await
     }
 
+    /// `mark` is the field `FOR_PEERS` or `COPY`. A configuration of an earlier release has neither.
     async fn swap_configuration(
         &self,
         bucket: &Bucket,
         document: &BucketDocument,
         as_sent: Option<&Register>,
-        is_for_peers: bool,
+        mark: Option<&str>,
         seen: Option<&Order>,
     ) -> Result<(), Error> {
         if document.kind.is_for_replicator() {
@@ -254,7 +267,7 @@ impl Buckets {
 
         let mut content = write(document);
         content.fields.extend(as_sent.map(|value| (AS_SENT.to_owned(), serde_json::json!(value).to_string())));
-        content.fields.extend(is_for_peers.then(|| (FOR_PEERS.to_owned(), String::new())));
+        content.fields.extend(mark.map(|mark| (mark.to_owned(), String::new())));
         let _changing = self.system.sets.activity.changing(&bucket.name);
         let swapped = self.system.swap_document(&key(bucket.id, document.kind), seen, Some(&content)).await;
         if matches!(document.kind, DocumentKind::Lifecycle | DocumentKind::Restrictions) {
@@ -349,6 +362,16 @@ mod tests {
         assert!(is_for_peers().await);
         objects.buckets.copy_bucket_document("abc", DocumentKind::Cors, Some("copy".into())).await.unwrap();
         assert!(!is_for_peers().await);
+    }
+
+    #[tokio::test]
+    async fn a_copy_is_not_the_sites_own_configuration_until_it_is_set_again() {
+        let objects = Set::new().start();
+        let bucket = objects.buckets.create_bucket("abc", Versioning::Enabled).await.unwrap();
+        objects.buckets.copy_bucket_document("abc", DocumentKind::Cors, Some("copy".into())).await.unwrap();
+        assert!(!objects.buckets.is_own_document(&bucket, DocumentKind::Cors).await.unwrap());
+        objects.buckets.set_bucket_document("abc", DocumentKind::Cors, Some("copy".into())).await.unwrap();
+        assert!(objects.buckets.is_own_document(&bucket, DocumentKind::Cors).await.unwrap());
     }
 
     #[tokio::test]
