@@ -47,7 +47,8 @@ async fn a_restarted_site_waits_for_a_confirmation_while_the_standby_serves_read
     fra.start().await;
     // The write is held for longer than a site without the option waits.
     assert!(!try_put(&once(fra), "refused").await);
-    assert_eq!(statuses(fra).await, [503, 200, 503]);
+    // Had the site been replaced, any of its objects could be a late write.
+    assert_eq!(statuses(fra).await, [503, 503, 503]);
     assert_eq!(health(&fra.endpoint, "read").await, "Standby");
     until_health(ams, "read", "OK").await;
     assert_eq!(health(&ams.endpoint, "write").await, "Standby");

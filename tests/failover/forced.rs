@@ -42,7 +42,7 @@ async fn a_forced_failover_lists_late_writes_and_no_old_manifest_reverses_it() {
     }
     fra.put(BUCKET, "early").await;
     ams.until_has(BUCKET, "early").await;
-    ams.until_prints("status", &["has what fra replicates here until", "orders from fra: until"]).await;
+    ams.until_prints("status", &["has what fra replicates here until", "orders from fra: consistent as of"]).await;
     assert!(ams.run("failover force --lost fra", 64).await.contains("still answers"));
 
     sites.isolate(fra);
