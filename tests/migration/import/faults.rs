@@ -130,3 +130,25 @@ async fn verify_names_the_side_that_differs_and_repair_keeps_local_writes() {
     write(&fixture.local, LOCAL, "own", None).await;
     fixture.assert_same().await;
 }
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
+async fn verify_fails_while_an_import_without_deletes_serves_a_deleted_object() {
+    let minio = Minio::start().await.expect("MinIO is installed");
+    let fixture = Fixture::start(&minio.endpoint, true).await;
+    let (source, bucket) = (&fixture.source, fixture.bucket.as_str());
+    put(source, bucket, "report", "one").await;
+    fixture.peer(&minio.endpoint, SCANS);
+    fixture.rule("replicate: {deleteMarkers: Disabled}");
+    fixture.assert_same().await;
+
+    delete(source, bucket, "report").await;
+    let (code, output) = fixture.run("rule verify import").await;
+    assert!(code == 1 && output.contains("DIFFERENT") && output.contains("does not import deletes"), "{output}");
+    fixture.holds("report", Some("one")).await;
+
+    // Only the histories differ once the key is written again.
+    put(source, bucket, "report", "two").await;
+    fixture.holds("report", Some("two")).await;
+    until("the verdict passes", async || fixture.run("rule verify import").await.0 == 0).await;
+}

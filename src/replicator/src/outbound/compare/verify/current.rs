@@ -115,9 +115,12 @@ impl Comparison {
 
     /// Adds the current objects that differ to the report.
     pub(super) async fn verify_current(&self, update: &Update<'_>) -> Result<(), Error> {
+        if let Some(importer) = &self.watch.importer {
+            return Ok(self.compare_imported_objects(importer, update).await?);
+        }
+
         let destination = self.watch.far_end.borrow().clone();
         let tally = match destination {
-            _ if self.watch.importer.is_some() => return Ok(()),
             Some(FarEnd::S3(end)) => Some(self.compare_target(&end).await?),
             _ => self.compare_current(KeyRange::default(), Trigger::Operator).await?,
         };

@@ -7,6 +7,9 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, Body};
 use isthmus_link::{reconcile, weight_of};
+use isthmus_report::Sample;
+use isthmus_report::verification::DifferenceKind;
+use isthmus_support::words::count;
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 use storage_model::version::Version;
@@ -47,6 +50,34 @@ impl Comparison {
         }
 
         if self.content { self.compare_imported_data(importer, update).await } else { Ok(()) }
+    }
+
+    /// Adds the current objects that differ although the local bucket has every change that the rule imports.
+    pub(super) async fn compare_imported_objects(&self, importer: &Importer, update: &Update<'_>) -> Result<(), Error> {
+        // Only an excluded version can cause that, so most imports need no second pass.
+        let mut has_excluded = true;
+        update(&mut |report| has_excluded = report.excluded != Some(0));
+        if !has_excluded {
+            return Ok(());
+        }
+
+        let (mut first, mut objects) = (None, 0);
+        let mut pages = importer.walk(&self.settings).paused_by(self.pause.clone()).pages();
+        while let Some(page) = pages.try_next().await? {
+            objects += page.unlike_objects.len() as u64;
+            first = first.or(page.unlike_objects.into_iter().next());
+        }
+        let Some((key, id)) = first else { return Ok(()) };
+
+        let cause = if self.settings.delete_markers {
+            "of a write, an expiry or a lock at this site, or of a delete that the rule does not import"
+        } else {
+            "the rule does not import deletes, or of a change at this site"
+        };
+        let reason = Some(format!("clients read something else under {} because {cause}", count(objects, "key")));
+        let sample = Sample { kind: DifferenceKind::Withheld.into(), key, version_id: id.to_string(), reason };
+        update(&mut |report| report.samples.push(sample.clone()));
+        Ok(())
     }
 
     /// Reads every object from both stores.

@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use isthmus_backend::Stretch;
 use isthmus_link::Settings;
 use isthmus_link::reconcile::KeyRange;
-use std::collections::BTreeMap;
-use storage_model::version::{Order, Version, VersionId};
+use std::collections::{BTreeMap, BTreeSet};
+use storage_model::version::{Birth, Order, Version, VersionId, VersionKind};
 
 /// The keys that are read from each side at once.
 const PAGE_KEYS: usize = 1_000;
@@ -25,6 +25,9 @@ pub struct Proof {
     pub differences: Vec<Difference>,
     /// The number of versions that differ as configured, and do not count as differences.
     pub excluded: u64,
+    /// The keys of one page under which clients read different things only because of such versions, each with an object
+    /// that only one side serves.
+    pub unlike_objects: Vec<(String, VersionId)>,
 }
 
 /// Which sides have a version that differs.
@@ -105,6 +108,7 @@ fn compare(policy: &Policy, sides: &[Stretch; 2], end: Option<&str>, now_millis:
         }
     }
     let mut proof = Proof::default();
+    let mut excluded_keys = BTreeSet::new();
     let mut orders: Vec<(&str, &Order, &Order)> = Vec::new();
     for ((key, version_id), [wanted, held]) in pairs {
         let (theirs, ours) = (live(wanted).map(|(_, birth)| birth), live(held).map(|(_, birth)| birth));
@@ -115,11 +119,7 @@ fn compare(policy: &Policy, sides: &[Stretch; 2], end: Option<&str>, now_millis:
             (Some(_), None) => Kind::OnlyAtSource,
             (None, _) => Kind::OnlyLocal,
         };
-        let of_key = |side: usize| {
-            let versions = &sides[side].versions;
-            let start = versions.partition_point(|it| it.key.as_str() < key);
-            &versions[start..versions.partition_point(|it| it.key.as_str() <= key).max(start)]
-        };
+        let of_key = |side: usize| records_of(&sides[side], key);
         let what = match policy.plan(wanted, held, now_millis) {
             Step::Copy(marker) if policy.has_marker(&marker, of_key(0), of_key(1)) => continue,
             Step::Copy(object) if policy.is_needless_cover(&object, of_key(1)) => continue,
@@ -129,6 +129,7 @@ fn compare(policy: &Policy, sides: &[Stretch; 2], end: Option<&str>, now_millis:
             }
             Step::Excluded => {
                 proof.excluded += 1;
+                excluded_keys.insert(key);
                 continue;
             }
             Step::Copy(_) if kind == Kind::Both => "it was overwritten at the source",
@@ -147,5 +148,34 @@ fn compare(policy: &Policy, sides: &[Stretch; 2], end: Option<&str>, now_millis:
         }
     }
     proof.count = proof.differences.len() as u64;
+
+    // The import may yet change what is read under a key with a difference.
+    for difference in &proof.differences {
+        excluded_keys.remove(difference.key.as_str());
+    }
+    for key in excluded_keys {
+        if let Some(id) = unlike_object(records_of(&sides[0], key), records_of(&sides[1], key)) {
+            proof.unlike_objects.push((key.into(), id));
+        }
+    }
     proof
+}
+
+fn records_of<'a>(side: &'a Stretch, key: &str) -> &'a [Version] {
+    let start = side.versions.partition_point(|it| it.key.as_str() < key);
+    &side.versions[start..side.versions.partition_point(|it| it.key.as_str() <= key).max(start)]
+}
+
+/// Returns the object that a client reads, given all records of its key.
+fn current_object(records: &[Version]) -> Option<&Birth> {
+    let births = records.iter().filter_map(|version| live(Some(version))).map(|(_, birth)| birth);
+    births.max_by(|a, b| a.order.cmp(&b.order)).filter(|birth| birth.kind == VersionKind::Object)
+}
+
+/// Returns an object that only one side serves under a key, preferably the local one.
+fn unlike_object(source: &[Version], local: &[Version]) -> Option<VersionId> {
+    match (current_object(source), current_object(local)) {
+        (Some(theirs), Some(ours)) if theirs.etag == ours.etag => None,
+        (theirs, ours) => ours.or(theirs).map(|birth| birth.order.version_id),
+    }
 }
