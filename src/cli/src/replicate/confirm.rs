@@ -15,21 +15,22 @@ pub(super) async fn objection(
     began: Instant,
 ) -> Option<(State, String)> {
     let waited = began.elapsed();
-    match fetching::follow(site, peer, bucket, false).await {
-        Ok(report) => judge(&report, peer, waited),
-        Err(Error::Refused(why)) => {
-            let message = format!("the links have delivered everything, but the objects were not compared: {why}");
-            Some((State::Sent, message))
-        }
-        Err(Error::Unknown(error)) => Some((State::Unknown, format!("cannot confirm the result: {error:#}"))),
-    }
+    judge(fetching::follow(site, peer, bucket, false).await, peer, waited)
 }
 
-fn judge(report: &ContentsReport, peer: &str, waited: Duration) -> Option<(State, String)> {
-    let sent = |but: String| (State::Sent, format!("the links have delivered everything, but {but}"));
+fn judge(compared: Result<ContentsReport, Error>, peer: &str, waited: Duration) -> Option<(State, String)> {
+    let delivered = |state: State, but: String| (state, format!("the links have delivered everything, but {but}"));
+    let report = match compared {
+        Ok(report) => report,
+        Err(Error::Refused(why)) => {
+            return Some(delivered(State::Unknown, format!("the objects were not compared: {why}")));
+        }
+        Err(Error::Unknown(error)) => return Some((State::Unknown, format!("cannot confirm the result: {error:#}"))),
+    };
     if report.is_unsupported {
-        return Some(sent(format!("{peer} does not list its objects, so they were not compared")));
+        return Some(delivered(State::Unknown, format!("{peer} does not list its objects, so they were not compared")));
     }
+
     // A busy link always has a backlog. It is enough that nothing in it is older than the command.
     let began_at = report.began_at.saturating_sub(waited.as_millis() as u64);
     let lasting = report
@@ -46,7 +47,24 @@ fn judge(report: &ContentsReport, peer: &str, waited: Duration) -> Option<(State
         missing
             .or(surplus)
             .or(report.describe(|it| matches!(it.outlook, Outlook::Extra | Outlook::Archived)))
-            .map(sent),
+            .map(|but| delivered(State::Sent, but)),
     ];
     verdicts.into_iter().flatten().next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn objects_that_were_not_compared_make_the_result_unknown() {
+        let state = |compared| judge(compared, "ams", Duration::ZERO).map(|(state, _)| state);
+        let equal = ContentsReport::default;
+        assert_eq!(state(Ok(equal())), None);
+        assert_eq!(state(Ok(ContentsReport { surplus_buckets: vec!["logs".into()], ..equal() })), Some(State::Sent));
+
+        assert_eq!(state(Err(Error::Refused("access denied".into()))), Some(State::Unknown));
+        assert_eq!(state(Ok(ContentsReport { is_unsupported: true, ..equal() })), Some(State::Unknown));
+        assert_eq!(state(Ok(ContentsReport { errors: vec!["refused".into()], ..equal() })), Some(State::Unknown));
+    }
 }
