@@ -158,6 +158,11 @@ impl Importer {
         if *route.is_held.borrow() {
             return Err(Error::Suspended);
         }
+        // Any repair can delete, because the catalog's record may have changed since the comparison.
+        if route.wait_to_delete(settings).await.is_err() {
+            let why = "it has not confirmed that it keeps deleted versions";
+            return Err(Error::Local(store::Error::Unavailable(why.into())));
+        }
         self.transfer(route, settings, &difference.key, difference.version_id, None).await.map(drop)
     }
 

@@ -252,6 +252,11 @@ impl Route {
                         Ok(None) => return Pushed::Done(Outcome::Superseded),
                         Err(pushed) => return pushed,
                     }
+                    if !version.purges.is_empty()
+                        && let Err(pushed) = Box::pin(self.wait_to_delete(settings)).await
+                    {
+                        return pushed;
+                    }
                 }
                 // A peer that has the object needs no data for a later change, such as a tag.
                 Err(e) if self.is_unreadable(&e) => {
