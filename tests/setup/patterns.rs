@@ -51,6 +51,10 @@ async fn a_pattern_grants_writes_reads_and_comparisons_except_in_the_audit_bucke
     pair.edit("ams", (PEER, "\"team-*\"", "team-audit"), "may write team-audit").await;
     until_has(&fra, "team-audit", "of-ams", true).await;
     assert!(!has(&fra, "team-b", "of-ams").await, "the pattern was withdrawn");
+
+    // The audit bucket has no recovery window, so it must not invite the permanent deletes that it would refuse.
+    let withheld = "so rule team-audit sends no permanent deletes";
+    until(withheld, async || pair.output("fra", "status -o json").contains(withheld)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -66,7 +66,7 @@ pub struct Protection {
     /// Whether the peer's grant allows any permanent delete.
     pub accepts_deletes: bool,
     /// Whether the site takes permanent deletes and keeps what they delete. `Some(false)` means that the grant refuses deletes,
-    /// and `None` that the replicator or its store is of release 0.4.0.
+    /// and `None` that the bucket holds the audit log, or that the replicator or its store is of release 0.4.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keeps_deleted: Option<bool>,
 }

@@ -3,6 +3,8 @@
 //! A request carries the last answer, and the peer holds it until its answer differs. A change therefore arrives at once.
 //! With many rules that answer has megabytes, so a caller first sends only its digest, and repeats it while nothing changes.
 use crate::sharing::members::Members;
+use isthmus_backend::Error;
+use isthmus_backend::audit_bucket::AuditBucket;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_rule::Resources;
 use isthmus_rule::index::Index;
@@ -194,7 +196,25 @@ impl PeerWindows {
                 keeps_deleted: keeps_all.then_some(grant.deletes || grant.version_deletes),
             }
         };
-        Ok(request.buckets.keys().map(|bucket| (bucket.clone(), protection(bucket))).collect())
+        let mut all: Protections = request.buckets.keys().map(|bucket| (bucket.clone(), protection(bucket))).collect();
+
+        // The audit log has no recovery window. Only a grant that names its bucket applies to it.
+        let is_named = |bucket: &str| {
+            set.peers.get(peer).and_then(|doc| index.grant(doc, bucket)).is_some_and(|grant| !grant.is_pattern())
+        };
+        let promised =
+            Vec::from_iter(all.iter_mut().filter(|(bucket, it)| it.keeps_deleted == Some(true) && is_named(bucket)));
+        if !promised.is_empty() {
+            let store = &*self.members.store;
+            let unavailable = |error: Error| CallError::Unavailable(format!("the peer's store: {error}"));
+            let audit = AuditBucket::of(store, self.members.provisioning.as_deref()).await.map_err(unavailable)?;
+            for (bucket, answer) in promised {
+                if audit.may_be(store, bucket).await.map_err(unavailable)? {
+                    answer.keeps_deleted = None;
+                }
+            }
+        }
+        Ok(all)
     }
 }
 
