@@ -2,6 +2,7 @@
 use super::expiry::{DAY_MILLIS, left_after, noncurrent, put, rules};
 use super::keeping::days;
 use super::stores::{BUCKET, Store};
+use storage_core::lifecycle::Lifecycle;
 use storage_core::restrictions::{Offer, Prefixes, Route, Terms};
 use storage_core::shared_buckets::{Flows, NamedWindow, Overrides, Request, Response, UNLIMITED_DAYS, Windows};
 use storage_object::{DocumentKind, Versioning, execute_recovery_window, recovery_window};
@@ -95,6 +96,10 @@ async fn the_expiry_of_a_peer_ends_with_its_rule_or_with_its_grant() {
         fra.store.set(DocumentKind::Lifecycle, text).await;
         ams.hear(&fra).await;
         assert_eq!(ams.expiry_rules().await.len(), count);
+
+        let preview = ams.store.objects.lifecycles.forecast(BUCKET, Some(Lifecycle::default()), None).await.unwrap();
+        let of_peer = preview.rules.iter().filter(|rule| rule.id.contains("from"));
+        assert_eq!(of_peer.count(), count, "proposed rules do not replace those of a peer");
     }
 
     ams.terms.receives = false;

@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use storage_core::lifecycle::{Due, Fate, Lifecycle, midnight_after};
+use storage_core::restrictions::Received;
 use storage_core::xml;
 use storage_model::version::Version;
 
@@ -148,7 +149,8 @@ impl Lifecycles {
     }
 
     /// Counts what `rules`, or the bucket's own rules for `None`, would remove by the next midnight, together with the
-    /// history window. It covers one page of keys from `place` on. The first page also counts incomplete uploads.
+    /// history window and the expiry rules of other sites. It covers one page of keys from `place` on. The first page also
+    /// counts incomplete uploads.
     ///
     /// # Errors
     /// As [`Self::lifecycle_state`].
@@ -160,7 +162,12 @@ impl Lifecycles {
     ) -> Result<Forecast, Error> {
         let bucket = self.buckets.bucket_to_read(bucket).await?;
         let rules = match rules {
-            Some(rules) => BucketRules::new(rules, self.buckets.history_window(&bucket).await?),
+            Some(mut rules) => {
+                let received = self.buckets.bucket_document_of(&bucket, DocumentKind::Restrictions).await?;
+                let received = Received::parse(received.and_then(|it| it.text).as_deref());
+                rules.rules.extend(received.lifecycle_rules());
+                BucketRules::new(rules, self.buckets.history_window(&bucket).await?)
+            }
             None => SetRules::read(&self.buckets, &self.tiers, &bucket).await?.map(|set| set.rules).unwrap_or_default(),
         };
         let until_millis = midnight_after(self.sets.clock.now_millis(), 0);
