@@ -208,9 +208,12 @@ async fn a_standby_accepts_repairs_only_from_an_administrator() {
     let refusal = repair.mutate_request(|it| _ = it.headers_mut().insert("x-standby-repair", "true")).send().await;
     assert!(format!("{refusal:?}").contains("a repair needs admin:Failover"), "{refusal:?}");
     assert!(once(ams).delete_object().bucket(BUCKET).key("erased").version_id(&version).send().await.is_err());
-    assert!(ams.has(BUCKET, "erased").await);
+    let (code, output) = ams.try_run(&format!("object remove {BUCKET}/erased --version-id {version}")).await;
+    assert_ne!(code, 0, "{output}");
+    assert!(ams.has(BUCKET, "erased").await && fra.has(BUCKET, "erased").await);
 
-    ams.run(&format!("object remove {BUCKET}/erased --version-id {version}"), 0).await;
+    let repair = ams.s3.delete_object().bucket(BUCKET).key("erased").version_id(&version).customize();
+    repair.mutate_request(|it| _ = it.headers_mut().insert("x-standby-repair", "true")).send().await.unwrap();
     assert!(!ams.has(BUCKET, "erased").await);
     once(ams).delete_bucket_policy().bucket(BUCKET).send().await.unwrap();
     assert!(format!("{:?}", ams.s3.get_bucket_policy().bucket(BUCKET).send().await).contains("NoSuchBucketPolicy"));

@@ -263,12 +263,7 @@ impl OneVersion {
             }
             Err(error) => status_of(&error) == Some(405),
         };
-        // A permanent delete may not replicate, so it must be possible at a standby too.
-        let is_repair = if self.version_id.is_some() { "true" } else { "false" };
-        let delete = about!(self, s3.delete_object()).customize();
-        let delete =
-            delete.mutate_request(move |request| _ = request.headers_mut().insert("x-standby-repair", is_repair));
-        let deleted = delete.send().await.map_err(failed)?;
+        let deleted = about!(self, s3.delete_object()).send().await.map_err(failed)?;
         if !has_existed {
             eprintln!("WARNING  the object could not be read, so it may never have existed");
         }
