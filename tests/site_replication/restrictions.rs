@@ -185,3 +185,19 @@ async fn a_copied_policy_does_not_return_to_restrict_its_source() {
     assert!(has(&at_fra, "media", "film").await && !has(&at_ams, "media", "film").await);
     fra.until_prints("peer verify ams", &["DIFFERENT", "Deny statements of bucket media: some in force only at"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_grant_for_a_failback_makes_no_restriction_count_at_an_archive() {
+    let sites = Sites::start(2).await;
+    let [fra, ams] = sites.first();
+    harness::rewrite(&fra.dir.join("rules/peer-ams.yaml"), "inbound: []", "inbound: [{bucket: media}]");
+    fra.until_prints("status", &["may write media"]).await;
+    fra.create_bucket("media").await;
+    fra.run("replicate media --to ams", 0).await;
+    deny(fra, "media", "*").await;
+
+    let verdict = fra.until_prints("peer verify ams", &["policy of bucket media is missing"]).await;
+    assert!(!verdict.contains("Deny statements"), "{verdict}");
+    assert!(!ams.run("bucket show media", 0).await.contains("Deny statements"));
+}

@@ -2,7 +2,7 @@
 use super::ReadinessCheck;
 use crate::setup::error::Error;
 use crate::setup::replication::decide::with_texts;
-use crate::setup::replication::side::{Remote, Side};
+use crate::setup::replication::side::{self, Remote, Side};
 use crate::setup::{bytes, unexpected};
 use futures::{StreamExt, TryStreamExt, stream};
 use isthmus_rule::PeerDoc;
@@ -16,7 +16,8 @@ pub(in crate::setup) const BUCKETS_MAX: usize = 1_000;
 /// The number of buckets whose settings are read from the local store concurrently.
 const READS_AT_ONCE: usize = 16;
 
-/// The request. Its response has one [`Remote`] per bucket, with nothing but the bucket's settings.
+/// The request. Its response has one [`Remote`] per bucket, with the bucket's settings, grant and rules. Release 0.4.0
+/// sends only the settings.
 #[derive(Serialize, Deserialize)]
 pub(in crate::setup) struct Request {
     pub(in crate::setup) describe_buckets: Vec<String>,
@@ -56,20 +57,24 @@ impl ReadinessCheck<'_> {
         let audit = self.local.audit_bucket().await?;
         let mut shared = Vec::new();
         for (position, bucket) in buckets.iter().enumerate() {
-            let is_granted = match set.peers.get(peer).and_then(|doc| index.grant(doc, bucket)) {
-                Some(grant) => !grant.is_pattern() || !audit.may_be(&*self.local.store, bucket).await?,
-                None => false,
+            let grant = match set.peers.get(peer).and_then(|doc| Some((doc, index.grant(doc, bucket)?))) {
+                Some((doc, grant)) if !grant.is_pattern() || !audit.may_be(&*self.local.store, bucket).await? => {
+                    side::grant(&doc.narrowed(bucket, Some(grant)), bucket)
+                }
+                _ => None,
             };
-            if is_granted || index.subset(&set, bucket).links_of(&self.local.site).any(|(_, to)| to.peer == peer) {
-                shared.push(position);
+            let rules = side::rules(&index.subset(&set, bucket), (&self.local.site, peer), (bucket, false), &[]);
+            let side = Side { grant, rules, ..Side::default() };
+            if side.is_shared() {
+                shared.push((position, side));
             }
         }
-        let names: Vec<String> = shared.iter().map(|position| buckets[*position].clone()).collect();
+        let names: Vec<String> = shared.iter().map(|(position, _)| buckets[*position].clone()).collect();
         let settings = self.all_settings(names).await?;
         let mut sides = vec![Remote::Unshared; buckets.len()];
-        for (position, settings) in shared.into_iter().zip(settings) {
+        for ((position, side), settings) in shared.into_iter().zip(settings) {
             let bucket = settings.map(|settings| with_texts(&settings, &BTreeSet::new()));
-            sides[position] = Remote::Shared(Box::new(Side { bucket, ..Side::default() }));
+            sides[position] = Remote::Shared(Box::new(Side { bucket, ..side }));
         }
         Ok(sides)
     }

@@ -121,7 +121,7 @@ impl ReadinessCheck<'_> {
             match tokio::try_join!(self.all_settings(here), self.remote_settings(peer, there)) {
                 Ok((own, theirs)) => {
                     for ((pair, own), theirs) in pairs.iter().zip(own).zip(theirs) {
-                        let is_two_way = index.grant(peer, &pair.0).is_some();
+                        let is_two_way = index.grant(peer, &pair.0).is_some() && may_send_back(&theirs);
                         let standings =
                             if is_two_way { compare_restrictions(own.as_ref(), &theirs) } else { Vec::new() };
                         let gaps = Self::pair_gaps(&peer.name, pair, own, theirs);
@@ -257,6 +257,11 @@ fn bucket_gaps(bucket: &str, own: &BucketSettings, theirs: Option<&BucketSetting
     let basic = basic.into_iter().filter(|(differs, ..)| *differs).map(|(_, name, state)| (name.to_owned(), state));
     let gap = |(name, state)| Gap { kind: GapKind::BucketSetting.into(), name, bucket: Some(bucket.into()), state };
     basic.chain(differences(own, theirs)).map(gap).collect()
+}
+
+/// Whether the peer has a rule that sends the bucket here. A site on release 0.4.0 names neither its rules nor its grant.
+fn may_send_back(theirs: &Remote) -> bool {
+    theirs.side().is_some_and(|side| !side.rules.is_empty() || side.grant.is_none())
 }
 
 /// Compares each kind of restriction, if the bucket is in a bundled store at both sites.
