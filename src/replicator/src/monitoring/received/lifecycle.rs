@@ -67,6 +67,8 @@ struct Holdup {
     is_silent: bool,
     /// The peer's site ID, if it is in a failover group with one of the buckets.
     member: Option<String>,
+    /// The local resource whose `spec.suspend` keeps the peer's changes out.
+    suspended_by: Option<String>,
 }
 
 impl LifecycleSources {
@@ -143,8 +145,26 @@ impl LifecycleSources {
             }
             receipts.insert(bucket, lowest.map_or(Receipt::NoSources, Receipt::Until));
         }
+        for (peer, holdup) in &mut holdups {
+            holdup.suspended_by = self.suspending_resource(peer);
+        }
         *self.conditions.lock() = holdups.iter().map(|(peer, holdup)| holdup.condition(peer, is_full)).collect();
         receipts
+    }
+
+    /// Names the local resource that suspends the exchange with a peer. `isthmus peer suspend` only stops this site's links.
+    fn suspending_resource(&self, peer: &str) -> Option<String> {
+        let sender = &self.received.sender;
+        let is_member_suspended = sender.members.with(peer, |member, _| member.is_suspended) == Some(true);
+        let site = &sender.status.site;
+        let set = sender.status.rules.borrow();
+        if set.is_peer_suspended(peer) {
+            Some(format!("Peer {peer}"))
+        } else if set.sites.get(site).is_some_and(|own| own.suspend) {
+            Some(format!("Site {site}"))
+        } else {
+            is_member_suspended.then(|| "the SiteReplication".to_owned())
+        }
     }
 
     /// Exchanges offers for a limited time, and returns the exchanges that have not succeeded. Their order is random, so that
@@ -259,11 +279,12 @@ fn objects_until(table: Option<&Table>, bucket: &str, is_bound: bool, is_two_way
 impl Holdup {
     fn condition(&self, peer: &str, is_full: bool) -> Condition {
         let remove = format!("isthmus peer remove {}", shell_word(peer));
-        let remedy = match &self.member {
+        let remedy = match (&self.suspended_by, &self.member) {
+            (Some(resource), _) => format!("it is suspended here, so change spec.suspend of {resource}"),
             _ if !self.is_silent && is_full => "this site is too full to take them, so add or free space".to_owned(),
             _ if !self.is_silent => format!("run isthmus status at {peer}"),
-            Some(site) => format!("if it is lost, run: isthmus failover force --lost {site}, or {remove}"),
-            None => format!("if it is lost, run: {remove}"),
+            (None, Some(site)) => format!("if it is lost, run: isthmus failover force --lost {site}, or {remove}"),
+            (None, None) => format!("if it is lost, run: {remove}"),
         };
         let buckets = some_of(&self.buckets, ", ");
         let message = format!("expiry waits for {peer}: its changes may cancel what is due in {buckets}; {remedy}");
@@ -307,6 +328,15 @@ mod tests {
     fn a_full_site_reports_its_wait_as_soon_as_one_for_a_silent_peer() {
         assert_eq!(grace_millis(false, true), grace_millis(true, false));
         assert!(grace_millis(false, true) < grace_millis(false, false));
+    }
+
+    #[test]
+    fn a_peer_that_is_suspended_here_is_not_taken_for_lost() {
+        let silent = Holdup { buckets: vec!["logs".into()], is_silent: true, ..Holdup::default() };
+        assert!(silent.condition("fra", false).message.ends_with("isthmus peer remove fra"));
+
+        let suspended = Holdup { suspended_by: Some("Peer fra".into()), ..silent };
+        assert!(suspended.condition("fra", false).message.ends_with("change spec.suspend of Peer fra"));
     }
 
     #[test]
