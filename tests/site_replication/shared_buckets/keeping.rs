@@ -1,10 +1,13 @@
 //! What a bucket keeps travels with it: whether somebody has asked for versioning, and the length of its own window.
 use super::stores::{BUCKET, Store, everything, exchange};
 use serde_json::json;
+use std::time::Duration;
 use storage_core::shared_buckets::{
     BucketState, Flows, NamedWindow, Overrides, Request, Scope, UNLIMITED_DAYS, Windows,
 };
-use storage_object::Versioning;
+use storage_object::{Expirer, Versioning, execute_recovery_window, recovery_window};
+
+const DAY_MILLIS: u64 = 86_400_000;
 
 /// Shares the buckets with the other store under the default window, or with a length for the bucket.
 async fn configure(store: &Store, scope: Scope, own_days: Option<u32>) {
@@ -60,6 +63,50 @@ async fn only_a_two_way_peer_that_shares_settings_shortens_a_window() {
         configure(&fra, everything(), Some(2)).await;
         exchange(&fra, &ams).await;
         assert_eq!(days(&ams).await, expected);
+    }
+}
+
+/// Lets some days pass, and returns the number of versions that a restore can still read, whether or not clients see them.
+async fn restorable_after(store: &Store, days: u64) -> usize {
+    store.advance(days * DAY_MILLIS);
+    let expirer = Expirer::new(store.objects.clone());
+    for _ in 0..2 {
+        while Box::pin(expirer.take_turns(Duration::from_mins(1))).await.unwrap() {}
+        store.advance(DAY_MILLIS / 2);
+    }
+
+    let request = recovery_window::Request::Free(recovery_window::Free {
+        bucket: BUCKET.into(),
+        before_millis: u64::MAX,
+        dry_run: true,
+        after: None,
+    });
+    let answer = Box::pin(execute_recovery_window(&store.objects, request)).await.unwrap();
+    let recovery_window::Response::Free(kept) = answer else { panic!("expected the kept versions") };
+    let versions = store.objects.packs.stretch(BUCKET, "", None, 100).await.unwrap().versions;
+    versions.iter().filter(|it| it.is_live()).count() + usize::try_from(kept.versions).unwrap()
+}
+
+#[tokio::test]
+async fn a_peers_shorter_length_destroys_nothing_early_unless_this_site_sets_it_too() {
+    for (own_days, restorable) in [(None, 2), (Some(1), 1)] {
+        let (fra, ams) = (store("fra", everything()).await, store("ams", everything()).await);
+        fra.create().await;
+        exchange(&fra, &ams).await;
+        for _ in 0..2 {
+            ams.advance(1_000);
+            ams.put().await;
+        }
+        assert_eq!(restorable_after(&ams, 10).await, 2);
+        fra.advance(11 * DAY_MILLIS);
+
+        configure(&fra, everything(), Some(1)).await;
+        exchange(&fra, &ams).await;
+        configure(&ams, everything(), own_days).await;
+        assert_eq!(days(&ams).await, (Some(1), Some(1)));
+        assert_eq!(restorable_after(&ams, 1).await, restorable);
+        assert_eq!(restorable_after(&ams, 14).await, restorable);
+        assert_eq!(restorable_after(&ams, 5).await, 1);
     }
 }
 

@@ -30,7 +30,6 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_core::shared_buckets::DEFAULT_DAYS;
 use storage_core::shared_buckets::entry::Setting;
 use storage_core::worker;
 use storage_model::record::{BucketId, Record};
@@ -300,7 +299,7 @@ impl Windows {
 
     /// Returns the length of a name's present recovery window, or 0 if it has none.
     async fn window_millis(&self, name: &str) -> Result<u64, Error> {
-        Ok(self.buckets.recovery_window(name).await?.map_or(0, |window| window.millis()))
+        Ok(self.buckets.recovery_window(name).await?.map_or(0, |window| window.millis_at(self.sets.clock.now_millis())))
     }
 
     /// Forgets the deleted buckets that a finished pass has found expired, and finally the shadow bucket.
@@ -308,8 +307,8 @@ impl Windows {
         debug_assert!(pass.next.is_none(), "only a whole pass knows which buckets are needed");
         for deleted in self.buckets.deleted(Some(name)).await? {
             // Without a time limit, a bucket stays for as long as its kept records do, so that empty ones do not pile up.
-            let days = |window: RecoveryWindow| if window.is_unlimited() { DEFAULT_DAYS } else { window.days };
-            let until = deleted.deleted_millis + u64::from(deleted.held.recovery_window().map_or(0, days)) * DAY_MILLIS;
+            let millis = |window: RecoveryWindow| window.limited_millis_at(deleted.deleted_millis);
+            let until = deleted.deleted_millis + deleted.held.recovery_window().map_or(0, millis);
             let has_expired = until < pass.begun_millis;
             let has_kept_records = pass.needed.contains(&deleted.held.bucket.id);
             if has_expired && !has_kept_records {

@@ -124,8 +124,9 @@ impl Buckets {
 
         // The passes over the shadow buckets free the copies.
         self.note_shadow(&held.bucket.name, 0).await?;
-        content.fields.insert(KEPT.into(), self.system.sets.clock.now_millis().to_string());
-        content.fields.insert(WINDOW.into(), window.millis().to_string());
+        let now = self.system.sets.clock.now_millis();
+        content.fields.insert(KEPT.into(), now.to_string());
+        content.fields.insert(WINDOW.into(), window.millis_at(now).to_string());
         self.system.put_document(&key, &content).await.map(drop)
     }
 

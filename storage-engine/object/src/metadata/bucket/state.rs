@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_core::shared_buckets::entry::{Generations, Register, Setting};
 use storage_core::shared_buckets::keep::Lengths;
-use storage_core::shared_buckets::{Effective, KeepSetting, Subject, UNLIMITED_DAYS};
+use storage_core::shared_buckets::{DEFAULT_DAYS, Effective, KeepSetting, Source, Subject, UNLIMITED_DAYS};
 use storage_core::team_buckets::Team;
 use storage_model::record::BucketId;
 use storage_model::version::guard::Retention;
@@ -194,6 +194,8 @@ impl Sharing {
         self.set_recovery(effective.recovery_days, now);
         if let Some(window) = &mut self.recovery {
             window.is_default = !effective.is_explicit;
+            let is_chosen_here = matches!(effective.recovery_source, Source::Bucket(_));
+            window.grace = window.grace.filter(|_| !is_chosen_here);
         }
         self.set_history(effective.history_days, !effective.expires_earlier_history, now);
     }
@@ -220,7 +222,17 @@ impl Sharing {
         // What a backup has kept without a time limit must not all expire when it gets one.
         let limited = self.recovery.filter(|window| !window.is_unlimited());
         let began = Some(limited.map_or(now, RecoveryWindow::began).bits());
-        self.recovery = days.map(|days| RecoveryWindow { days, since_millis, began, is_default: false });
+        let grace = self.recovery.and_then(|window| window.grace_at(now.millis()));
+        self.recovery = days.map(|days| RecoveryWindow { days, since_millis, began, is_default: false, grace });
+    }
+
+    /// Goes on keeping what is removed for the `days` that a peer has just shortened, until that many days have passed.
+    pub fn begin_grace(&mut self, days: u32, now: Hlc) {
+        let Some(window) = self.recovery.as_mut().filter(|window| window.days < days) else { return };
+        let running = window.grace_at(now.millis()).unwrap_or_default();
+        let until_millis = now.millis() + u64::from(days) * DAY_MILLIS;
+        window.grace =
+            Some(Grace { days: days.max(running.days), until_millis: until_millis.max(running.until_millis) });
     }
 
     /// Lets the recovery window of a new copy expire the same versions as that of its source, which began at `start`.
@@ -319,6 +331,16 @@ pub struct RecoveryWindow {
     /// Whether the bucket has the window only because it is or was replicated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_default: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    grace: Option<Grace>,
+}
+
+/// The length that a window had before a peer shortened it. It still counts for a while, so that an intruder at that peer
+/// cannot destroy this site's history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Grace {
+    days: u32,
+    until_millis: u64,
 }
 
 impl RecoveryWindow {
@@ -331,13 +353,24 @@ impl RecoveryWindow {
         self.days == UNLIMITED_DAYS
     }
 
-    pub(crate) fn millis(self) -> u64 {
-        u64::from(self.days) * DAY_MILLIS
+    fn grace_at(self, now_millis: u64) -> Option<Grace> {
+        self.grace.filter(|grace| now_millis < grace.until_millis)
+    }
+
+    /// Returns for how long the site keeps what is removed at this time.
+    pub(crate) fn millis_at(self, now_millis: u64) -> u64 {
+        let earlier_days = self.grace_at(now_millis).map_or(0, |grace| grace.days);
+        u64::from(self.days.max(earlier_days)) * DAY_MILLIS
+    }
+
+    /// Like [`Self::millis_at`], but a window without a time limit counts as one of the default length.
+    pub(crate) fn limited_millis_at(self, now_millis: u64) -> u64 {
+        if self.is_unlimited() { u64::from(DEFAULT_DAYS) * DAY_MILLIS } else { self.millis_at(now_millis) }
     }
 
     /// Returns the earliest time that the window covers.
     pub(crate) fn start_millis(self, now_millis: u64) -> u64 {
-        self.since_millis.max(now_millis.saturating_sub(self.millis()))
+        self.since_millis.max(now_millis.saturating_sub(self.millis_at(now_millis)))
     }
 }
 

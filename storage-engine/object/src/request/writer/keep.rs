@@ -152,7 +152,8 @@ impl VersionWriter {
         };
 
         // Only the time at which this store got a newer version counts, because a peer chooses the dates.
-        let start = Hlc::from_millis(self.sets.clock.now_millis().saturating_sub(window.millis()));
+        let now = self.sets.clock.now_millis();
+        let start = Hlc::from_millis(now.saturating_sub(window.millis_at(now)));
         let mut hidden_millis = None;
         for from in [start, hidden_by] {
             let page = self.sets.older_versions(record.bucket, record.key(), Some(from), SUCCESSORS_MAX).await?;
@@ -208,7 +209,7 @@ impl VersionWriter {
             // Only the before-image keeps the record.
             None => 0,
             Some(_) if is_limited => now + u64::from(DEFAULT_DAYS) * DAY_MILLIS,
-            Some(window) => since_millis + window.millis(),
+            Some(window) => since_millis + window.millis_at(now),
         };
         let mut kept = Kept { entry, bucket: bucket.id.0.as_u128(), since_millis, until_millis, is_limited };
 

@@ -36,7 +36,7 @@ impl VersionWriter {
             entry,
             bucket: bucket.id.0.as_u128(),
             since_millis: now,
-            until_millis: now + window.millis(),
+            until_millis: now + window.millis_at(now),
             is_limited: false,
         };
         kept.entry.earlier_tags.push(replaced);

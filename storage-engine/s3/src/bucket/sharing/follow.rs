@@ -11,6 +11,7 @@ use storage_core::lifecycle::history_bound;
 use storage_core::restrictions::Received;
 use storage_core::seal::KeyError;
 use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
+use storage_core::shared_buckets::keep::Lengths;
 use storage_core::shared_buckets::merge::{self, Step, Usage};
 use storage_core::shared_buckets::notice::{Consent, Notice, Obstacle};
 use storage_core::shared_buckets::scope::{self, Rejection, Scope};
@@ -166,6 +167,9 @@ impl Case {
 
         // The local length comes first, so that it does not replace one of which its author knew nothing.
         sharing.declare_days(self.windows.own_days(&bucket.name), handler.objects.origin().as_str(), now);
+        let earlier_days = sharing.recovery.map(|window| window.days);
+        let days_before_merge = self.effective(bucket, sharing, shared).recovery_days;
+
         let is_new_copy = self.local.stored.held.is_none();
         for (theirs, may_shorten) in self.peers.iter().filter_map(|peer| self.kept_at(peer, shared)) {
             bucket.has_earlier_versioning |= is_new_copy && theirs.has_earlier_versioning;
@@ -173,6 +177,15 @@ impl Case {
         }
         let effective = self.effective(bucket, sharing, shared);
         sharing.set_windows(bucket, &effective, now);
+
+        // As far as a peer has shortened the window, the earlier length goes on protecting the data.
+        if effective.recovery_days < earlier_days {
+            let without_peers = Sharing { lengths: Lengths::default(), ..sharing.clone() };
+            let days_chosen_here = self.effective(bucket, &without_peers, shared).recovery_days;
+            if let Some(days) = earlier_days.min(days_before_merge.max(days_chosen_here)) {
+                sharing.begin_grace(days, now);
+            }
+        }
 
         // Otherwise a new or rebuilt site would keep for ever what its peers are about to expire.
         if is_new_copy && let Some(start) = self.window_start_at_peers() {
