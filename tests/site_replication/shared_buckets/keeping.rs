@@ -49,6 +49,11 @@ async fn a_rebuilt_site_gets_back_the_request_for_versioning_and_the_length() {
     let rebuilt = store("fra", everything()).await;
     exchange(&rebuilt, &ams).await;
     assert_eq!([days(&rebuilt).await, days(&ams).await], [(Some(365), None); 2]);
+
+    // No resource sets that length any more, so only a request can end it.
+    rebuilt.ask(Request::ClearLengths { bucket: BUCKET.into() }).await;
+    exchange(&rebuilt, &ams).await;
+    assert_eq!([days(&rebuilt).await, days(&ams).await], [(Some(30), None); 2]);
 }
 
 #[tokio::test]

@@ -331,6 +331,15 @@ impl SiteReplication<'_> {
                     self.record_admission(site).await?;
                 }
             }
+            // This comes first, so that no length from a peer applies when the bucket's own one ends.
+            let asks_for_auto = request.spec.get(window::FIELD).is_some_and(|it| it.is_null());
+            if let Some(bucket) = &request.bucket
+                && asks_for_auto
+                && !request.dry_run
+                && own.external.is_none()
+            {
+                Box::pin(self.local.replication().clear_lengths(bucket)).await?;
+            }
             for resource in &changed {
                 let spec = validate(resource)?.spec;
                 outcome.files.push(

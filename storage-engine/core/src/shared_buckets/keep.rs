@@ -37,12 +37,15 @@ impl KeepSetting {
         self.is_versioning_requested |= theirs.is_versioning_requested;
 
         let Lengths { chosen, minimums } = &mut self.lengths;
-        let by_days = |it: Length| (it.days, it.hlc);
-        merge_by(minimums, &theirs.lengths.minimums, by_days);
         if may_shorten {
             // Being replaced is a later state of the same write.
-            merge_by(chosen, &theirs.lengths.chosen, |it| (it.hlc, it.days.is_none(), it.days));
-        } else {
+            merge_by(chosen, &theirs.lengths.chosen, |_, it| (it.hlc, it.days.is_none(), it.days));
+        }
+
+        // A minimum that has ended must not hide one that still counts.
+        let by_days = |site: &str, it: Length| (!has_ended(chosen, site, it), it.days, it.hlc);
+        merge_by(minimums, &theirs.lengths.minimums, by_days);
+        if !may_shorten {
             merge_by(minimums, theirs.lengths.chosen.iter().filter(|(_, it)| it.days.is_some()), by_days);
         }
     }
@@ -89,6 +92,15 @@ impl Lengths {
         self.minimums.insert(site.into(), Length { hlc, days: Some(days) });
     }
 
+    /// Ends every length that this site has seen, except that of the site `spared`. A later write of any site counts again.
+    pub fn clear(&mut self, spared: Option<&str>) {
+        let all = Vec::from_iter(self.chosen.iter().chain(&self.minimums).map(|(site, it)| (site.clone(), it.hlc)));
+        for (site, hlc) in all.into_iter().filter(|(site, _)| Some(site.as_str()) != spared) {
+            let ended = self.chosen.entry(site).or_default();
+            *ended = Length { hlc: ended.hlc.max(hlc), days: None };
+        }
+    }
+
     /// Returns the length that replaces the window of a site. Of concurrent writes, the longest counts.
     pub fn days(&self) -> Option<u32> {
         self.chosen.values().filter_map(|it| it.days).max()
@@ -96,20 +108,28 @@ impl Lengths {
 
     /// Returns the length below which the window must not fall. A minimum ends once its site is known to have written again.
     pub fn minimum_days(&self) -> Option<u32> {
-        let is_known = |site: &str, hlc: u64| self.chosen.get(site).is_some_and(|chosen| chosen.hlc >= hlc);
-        self.minimums.iter().filter(|(site, it)| !is_known(site, it.hlc)).filter_map(|(_, it)| it.days).max()
+        self.minimums
+            .iter()
+            .filter(|(site, it)| !has_ended(&self.chosen, site, **it))
+            .filter_map(|(_, it)| it.days)
+            .max()
     }
+}
+
+/// Whether the write that a site's `minimum` stands for, or a later one, is among the `chosen` lengths.
+fn has_ended(chosen: &BTreeMap<String, Length>, site: &str, minimum: Length) -> bool {
+    chosen.get(site).is_some_and(|known| known.hlc >= minimum.hlc)
 }
 
 /// Keeps for each site the length with the higher `rank`. It ignores those that no site can have written.
 fn merge_by<'a, R: Ord>(
     ours: &mut BTreeMap<String, Length>,
     theirs: impl IntoIterator<Item = (&'a String, &'a Length)>,
-    rank: impl Fn(Length) -> R,
+    rank: impl Fn(&str, Length) -> R,
 ) {
     for (site, sent) in theirs {
         let is_valid = site.len() <= SITE_BYTES_MAX && sent.days.is_none_or(|days| (1..=DAYS_MAX).contains(&days));
-        let wins = ours.get(site).map_or(ours.len() < SITES_MAX, |held| rank(*sent) > rank(*held));
+        let wins = ours.get(site).map_or(ours.len() < SITES_MAX, |held| rank(site, *sent) > rank(site, *held));
         if is_valid && wins {
             ours.insert(site.clone(), *sent);
         }
@@ -184,6 +204,21 @@ mod tests {
         // The length returns to its site only if that has lost its data.
         assert_eq!(read(&merged(&withdrawn, &at_ams, false)), (None, None));
         assert_eq!(read(&merged(&KeepSetting::default(), &at_ams, false)), (None, Some(365)));
+    }
+
+    #[test]
+    fn a_cleared_length_does_not_return_but_a_later_one_counts() {
+        let long = first("fra", 365, 1);
+        for (may_shorten, later) in [(true, (Some(90), None)), (false, (None, Some(90)))] {
+            let mut at_ams = merged(&KeepSetting::default(), &long, may_shorten);
+            at_ams.lengths.clear(None);
+            assert_eq!(read(&merged(&at_ams, &long, may_shorten)), (None, None));
+            assert_eq!(read(&merged(&at_ams, &written(&long, "fra", Some(90), 2), may_shorten)), later);
+        }
+
+        let mut both = merged(&first("ams", 7, 1), &long, true);
+        both.lengths.clear(Some("ams"));
+        assert_eq!(read(&both), (Some(7), None));
     }
 
     #[test]

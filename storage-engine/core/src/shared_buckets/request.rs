@@ -58,6 +58,8 @@ pub enum Request {
     Offer { bucket: String, terms: Terms, unless: Option<u64> },
     /// Merges a peer's offer, and enforces its restrictions.
     MergeOffer { bucket: String, terms: Terms, offer: Offer },
+    /// Ends the lengths of a bucket's window that have come from peers. An older store has none, and refuses it.
+    ClearLengths { bucket: String },
 }
 
 /// The response to a [`Request`].

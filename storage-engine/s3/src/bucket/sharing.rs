@@ -60,6 +60,9 @@ impl BucketSharing {
     pub async fn answer(&self, request: Request) -> Result<Response, Error> {
         match request {
             Request::SetHistory { bucket, days } => expiry::set_history(&self.rounds.handler, &bucket, days).await,
+            Request::ClearLengths { bucket } => {
+                Box::pin(self.rounds.handler.objects.buckets.clear_lengths(&bucket)).await.map(|()| Response::Done)
+            }
             Request::UnboundedHistory => {
                 let mut names = self.rounds.handler.objects.lifecycles.unbounded_histories().await?;
                 // A bucket that keeps its versions on purpose needs no warning.

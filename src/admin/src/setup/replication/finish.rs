@@ -61,6 +61,15 @@ impl Replication<'_> {
         Ok(Box::pin(self.local.site_replication().replicate_site(&request)).await?.files)
     }
 
+    /// Ends the lengths that a bucket's window has from peers. A store that does not know the request has none.
+    pub(in crate::setup) async fn clear_lengths(self, bucket: &str) -> Result<(), Error> {
+        let Some(store) = &self.local.provisioning else { return Ok(()) };
+        match store.share_buckets(Request::ClearLengths { bucket: bucket.into() }).await {
+            Ok(_) | Err(isthmus_backend::Error::Invalid(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     async fn ask_about_history(self, request: Request) -> Result<Response, Error> {
         let why = "--history-window needs the bundled store in its current version; set a lifecycle rule instead";
         let store = self.local.provisioning.as_ref().ok_or_else(|| Error::Unsupported(why.into()))?;

@@ -116,12 +116,35 @@ impl Buckets {
         theirs: &KeepSetting,
         source: Option<&str>,
     ) -> Result<(), Error> {
+        let merge = |bucket: &mut Bucket, sharing: &mut Sharing| {
+            sharing.merge_keep_setting(bucket, theirs, false);
+            sharing.versioning_sources.extend(source.filter(|_| theirs.is_versioning_requested).map(String::from));
+        };
+        self.change_sharing(name, &merge).await
+    }
+
+    /// Ends the lengths of a bucket's window that no resource of this site sets. The window follows with the next round.
+    pub async fn clear_lengths(&self, name: &str) -> Result<(), Error> {
+        let clear = |_: &mut Bucket, sharing: &mut Sharing| {
+            sharing.lengths.clear(sharing.declared_days.is_some().then_some(self.system.origin.as_str()));
+        };
+        match self.change_sharing(name, &clear).await {
+            // A resource may name a bucket that does not exist.
+            Err(Error::NoSuchBucket(_)) => Ok(()),
+            cleared => cleared,
+        }
+    }
+
+    async fn change_sharing(
+        &self,
+        name: &str,
+        change: &(dyn Fn(&mut Bucket, &mut Sharing) + Sync),
+    ) -> Result<(), Error> {
         for _ in 0..RACES_MAX {
             let held = self.stored_bucket(name).await?;
             let before = held.sharing.as_deref().cloned().unwrap_or_else(|| Sharing::alone(&held.bucket));
             let (mut bucket, mut sharing) = (held.bucket.clone(), before.clone());
-            sharing.merge_keep_setting(&mut bucket, theirs, false);
-            sharing.versioning_sources.extend(source.filter(|_| theirs.is_versioning_requested).map(String::from));
+            change(&mut bucket, &mut sharing);
             if bucket == held.bucket && sharing == before {
                 return Ok(());
             }
