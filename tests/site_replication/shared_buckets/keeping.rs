@@ -5,7 +5,7 @@ use std::time::Duration;
 use storage_core::shared_buckets::{
     BucketState, Flows, NamedWindow, Overrides, Request, Scope, UNLIMITED_DAYS, Windows,
 };
-use storage_object::{Expirer, Versioning, execute_recovery_window, recovery_window};
+use storage_object::{Bucket, Expirer, Versioning, execute_recovery_window, recovery_window};
 
 const DAY_MILLIS: u64 = 86_400_000;
 
@@ -128,6 +128,21 @@ async fn the_end_of_the_last_peer_does_not_shorten_the_history_to_the_default_wi
 
     configure(&fra, everything(), None).await;
     assert_eq!(days(&fra).await, (Some(30), Some(30)));
+}
+
+#[tokio::test]
+async fn the_default_window_of_a_rule_does_not_make_a_receiving_scope_select_the_bucket() {
+    let ams = Store::simulated("ams").await;
+    let bucket = Bucket { is_only_here: false, ..ams.objects.buckets.new_bucket(BUCKET, Versioning::Enabled) };
+    ams.objects.buckets.insert_bucket(bucket).await.unwrap();
+
+    let mut flows = Flows::default();
+    flows.peers.entry("waw".into()).or_default().sent.insert(BUCKET.into());
+    let peers = [("fra".to_owned(), vec![Scope { sends: false, ..everything() }])].into();
+    ams.ask(Request::ConfigureDefaults { peers, windows: Windows::default(), flows }).await;
+
+    assert_eq!(days(&ams).await, (Some(30), None));
+    assert!(!ams.objects.buckets.stored_bucket(BUCKET).await.unwrap().was_shared());
 }
 
 #[tokio::test]

@@ -467,6 +467,8 @@ fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
         complete_earlier_bucket(&mut bucket, sharing.as_ref());
         if let Some(sharing) = &mut sharing {
             sharing.has_earlier_window = sharing.recovery.is_some();
+            // Earlier releases take every bucket with this record for one that was shared.
+            sharing.was_selected = true;
         }
     }
     let sharing = sharing.map(Arc::new);

@@ -70,7 +70,7 @@ pub(crate) async fn is_repair(objects: &Objects, bucket: &str, intent: Intent) -
         return false;
     }
     let stored = Box::pin(objects.buckets.stored_name(bucket));
-    intent == Intent::Repair || stored.await.is_ok_and(|it| it.held.is_some_and(|held| held.sharing.is_none()))
+    intent == Intent::Repair || stored.await.is_ok_and(|it| it.held.is_some_and(|held| !held.was_shared()))
 }
 
 /// Runs `request` if this site is active for the bucket, or becomes so within seconds, or if the request concerns only this site.

@@ -73,7 +73,7 @@ pub struct StoredBucket {
     pub order: Order,
     /// Whether the bucket is marked as being deleted.
     pub(crate) is_marked: bool,
-    /// Set once the bucket has been offered to another site, was created for one, or has belonged to a team.
+    /// Set once the bucket has been offered to another site, was created for one, has belonged to a team, or has had a window.
     pub sharing: Option<Arc<Sharing>>,
 }
 
@@ -89,6 +89,9 @@ pub struct Sharing {
     pub owner: Option<Register>,
     /// Whether site replication selects the bucket now, and so needs its versioning.
     pub is_selected: bool,
+    /// Whether site replication has ever selected the bucket. A window alone also gives it this record.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_selected: bool,
     pub window: Option<HistoryWindow>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryWindow>,
@@ -289,6 +292,11 @@ pub struct HistoryLimit {
 }
 
 impl StoredBucket {
+    /// Whether site replication has ever selected the bucket, or it belongs to a team. A written rule does not count.
+    pub fn was_shared(&self) -> bool {
+        self.sharing.as_ref().is_some_and(|sharing| sharing.was_selected || sharing.team.is_some())
+    }
+
     /// Returns what the bucket keeps, for its peers.
     pub fn keep_setting(&self) -> KeepSetting {
         let lengths = self.sharing.as_ref().map(|sharing| sharing.lengths.clone()).unwrap_or_default();

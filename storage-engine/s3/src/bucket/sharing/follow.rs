@@ -92,7 +92,7 @@ impl Case {
         let Some(held) = &self.local.stored.held else { return self.purpose };
         // A bucket that is already shared stays shared. Otherwise a tenant could end its replication by
         // sending an inventory there.
-        let is_new = held.sharing.is_none() || held.bucket.is_only_here && held.team().is_none();
+        let is_new = !held.was_shared() || held.bucket.is_only_here && held.team().is_none();
         let is_for_reports = self.receives_reports && is_new && !scope.include.contains(&self.local.name);
         self.purpose
             .or(held.bucket.is_migrating().then_some("it is being migrated, and follows after its cutover"))
@@ -230,6 +230,7 @@ impl Case {
             self.peers.iter().filter_map(|peer| Some((peer.name.clone(), self.declared_at(peer, wanted)?)));
         let mut sharing = Sharing {
             is_selected: true,
+            was_selected: true,
             stays_here: false,
             declared_at: declared_at.collect(),
             ..local.sharing().cloned().unwrap_or_default()
@@ -359,7 +360,7 @@ impl Case {
     async fn apply_scopes(&self, handler: &S3Handler) -> Result<bool, Error> {
         let local = &self.local;
         let Some((own, held)) = local.notice.bucket.as_ref().zip(local.stored.held.as_ref()) else { return Ok(false) };
-        let was_shared = held.sharing.is_some() && !held.bucket.is_only_here;
+        let was_shared = held.was_shared() && !held.bucket.is_only_here;
         let is_selected = self.scopes().iter().any(|(_, scope)| scope.sends || was_shared);
         if is_selected && !own.is_deleted(&local.notice.tombstones) {
             let mut wanted = own.clone();
