@@ -146,18 +146,28 @@ async fn the_default_window_of_a_rule_does_not_make_a_receiving_scope_select_the
 }
 
 #[tokio::test]
-async fn a_copy_from_an_earlier_release_keeps_its_versions_unless_a_window_expires_them_there() {
-    for (expires_there, history_days) in [(false, None), (true, Some(30))] {
-        let (fra, ams) = (store("fra", everything()).await, store("ams", everything()).await);
+async fn a_copy_from_an_earlier_release_keeps_its_versions_until_that_says_that_a_window_expires_them() {
+    for (has_window, is_requested, history_days) in [(false, false, None), (true, true, None), (true, false, Some(30))]
+    {
+        let (mut fra, ams) = (store("fra", everything()).await, store("ams", everything()).await);
         fra.create().await;
         let mut message = json!(fra.message_for(&ams).await);
         message["notices"][BUCKET].as_object_mut().unwrap().remove("keep").unwrap();
-        if !expires_there {
+        if !has_window {
             message.as_object_mut().unwrap().remove("window_starts").unwrap();
         }
         ams.answer(&fra, &serde_json::from_value(message).unwrap()).await;
-        assert_eq!(days(&ams).await, (Some(30), history_days));
+        assert_eq!(days(&ams).await, (Some(30), None));
         assert!(!ams.objects.buckets.bucket_to_read(BUCKET).await.unwrap().is_versioning_hidden());
+
+        // After its upgrade, the peer sends its notices again.
+        if is_requested {
+            fra.objects.bucket_admin.set_versioning(BUCKET, Versioning::Enabled).await.unwrap();
+        }
+        fra.cut_power().await;
+        configure(&fra, everything(), None).await;
+        exchange(&fra, &ams).await;
+        assert_eq!(days(&ams).await, (Some(30), history_days));
 
         // A copy of that copy reports its versioning too, until a request ends the expiry.
         let rebuilt = store("fra", everything()).await;

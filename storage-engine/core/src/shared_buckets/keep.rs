@@ -18,6 +18,9 @@ pub struct KeepSetting {
     /// Whether GetBucketVersioning reports versioning that an earlier release has enabled. Only a new copy takes this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_earlier_versioning: bool,
+    /// Whether the bucket came from an earlier release that has yet to say if its versions must stay. Only a new copy takes this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_doubt: bool,
     #[serde(skip_serializing_if = "Lengths::is_empty")]
     pub lengths: Lengths,
 }

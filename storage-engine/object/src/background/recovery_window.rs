@@ -164,8 +164,18 @@ impl Windows {
             self.buckets.revive_document(&bucket, &stored).await?;
         }
 
-        let Sharing { mut stamps, owner, window, recovery, default_days, lengths, declared_days, team, .. } =
-            Arc::unwrap_or_clone(old.sharing.unwrap_or_default());
+        let Sharing {
+            mut stamps,
+            owner,
+            window,
+            recovery,
+            default_days,
+            lengths,
+            declared_days,
+            in_doubt_at,
+            team,
+            ..
+        } = Arc::unwrap_or_clone(old.sharing.unwrap_or_default());
         if bucket.lock.is_none() {
             // With the stamp of a later Object Lock, peers would read that it was disabled, and refuse the bucket.
             stamps.remove(&Setting::Lock);
@@ -178,6 +188,7 @@ impl Windows {
             default_days,
             lengths,
             declared_days,
+            in_doubt_at,
             team,
             ..Sharing::alone(&bucket)
         };

@@ -38,6 +38,7 @@ use quota::Quota;
 use state::{DefaultEncryption, Sharing, StoredBucket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage_core::shared_buckets::entry::Setting;
 use storage_drive::entropy;
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::record::BucketId;
@@ -371,6 +372,8 @@ const ID: &str = "id";
 const VERSIONING: &str = "versioning";
 /// `true` or `false`. Earlier releases do not write it.
 const VERSIONING_REQUESTED: &str = "versioning_requested";
+/// Repeats a request for versioning among the stamps. A node of an earlier release keeps those when it rewrites the bucket.
+const REQUEST_STAMP: Setting = Setting::Unknown;
 const CREATED: &str = "created_millis";
 const MARKED: &str = "marked";
 const BUCKET_KEY: &str = "bucket_key";
@@ -422,7 +425,12 @@ pub(crate) fn to_content(bucket: &Bucket, sharing: Option<&Sharing>, is_marked: 
     fields.extend(bucket.owner.clone().map(|owner| (OWNER.to_owned(), owner)));
     fields
         .extend(bucket.migration.as_deref().map(|state| (MIGRATION.to_owned(), serde_json::json!(state).to_string())));
-    fields.extend(sharing.map(|sharing| (SHARING.to_owned(), serde_json::json!(sharing).to_string())));
+    if let Some(mut sharing) = sharing.cloned() {
+        if bucket.is_versioning_requested {
+            sharing.stamps.insert(REQUEST_STAMP, (0, VERSIONING_REQUESTED.to_owned()));
+        }
+        fields.insert(SHARING.to_owned(), serde_json::json!(sharing).to_string());
+    }
     lock::put_fields(bucket.lock, &mut fields);
     quota::put_fields(bucket.quota, &mut fields);
     let encryption = default.map(|default| default.encryption.clone());
@@ -463,6 +471,8 @@ fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
     };
     let sharing = fields.get(SHARING).map(|json| serde_json::from_str::<Sharing>(json));
     let mut sharing = sharing.transpose().map_err(|_| broken(SHARING))?;
+    let request_stamp = sharing.as_mut().and_then(|sharing| sharing.stamps.remove(&REQUEST_STAMP));
+    bucket.is_versioning_requested |= request_stamp.is_some_and(|(_, mark)| mark == VERSIONING_REQUESTED);
     if !fields.contains_key(VERSIONING_REQUESTED) {
         complete_earlier_bucket(&mut bucket, sharing.as_ref());
         if let Some(sharing) = &mut sharing {
@@ -480,7 +490,7 @@ fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
 fn complete_earlier_bucket(bucket: &mut Bucket, sharing: Option<&Sharing>) {
     let has_history_window = sharing.is_some_and(|it| it.window.is_some());
     let goes_on_expiring = has_history_window && bucket.lock.is_none() && bucket.migration.is_none();
-    bucket.is_versioning_requested = match bucket.versioning {
+    bucket.is_versioning_requested |= match bucket.versioning {
         Versioning::Unversioned => false,
         Versioning::Enabled => !goes_on_expiring,
         Versioning::Suspended => true,

@@ -114,6 +114,9 @@ pub struct Sharing {
     /// The one-way sources at which versioning was asked for. Each gets that back after it has lost its data.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub versioning_sources: BTreeSet<String>,
+    /// The peers from which the bucket came, and that have yet to say if its versions must stay. Until then they do.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub in_doubt_at: BTreeSet<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<Team>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -141,7 +144,7 @@ impl Sharing {
             bucket: &bucket.name,
             claimed_history_days: self.claimed_days(),
             former_history_days: self.former_history_days(),
-            keeps_versions: bucket.keeps_versions(),
+            keeps_versions: bucket.keeps_versions() || !self.in_doubt_at.is_empty(),
             default_days: self.default_days,
             peer_days: self.lengths.days(),
             minimum_days: self.lengths.minimum_days(),
@@ -184,7 +187,9 @@ impl Sharing {
 
     /// Gives the bucket its effective windows.
     pub fn set_windows(&mut self, bucket: &mut Bucket, effective: &Effective, now: Hlc) {
-        bucket.is_versioning_requested |= effective.keeps_versions;
+        // A doubt keeps the versions too, but it ends, and a request never does.
+        let is_kept_by_resource = matches!(effective.history_source, Source::Bucket(_));
+        bucket.is_versioning_requested = bucket.keeps_versions() || is_kept_by_resource;
         if bucket.has_soft_limit && effective.recovery_days.is_some() {
             self.deletes_since.get_or_insert(now.bits());
         }
@@ -301,7 +306,13 @@ impl StoredBucket {
     pub fn keep_setting(&self) -> KeepSetting {
         let lengths = self.sharing.as_ref().map(|sharing| sharing.lengths.clone()).unwrap_or_default();
         let has_earlier_versioning = self.bucket.has_earlier_versioning;
-        KeepSetting { is_versioning_requested: self.bucket.keeps_versions(), has_earlier_versioning, lengths }
+        let is_in_doubt = self.sharing.as_ref().is_some_and(|sharing| !sharing.in_doubt_at.is_empty());
+        KeepSetting {
+            is_versioning_requested: self.bucket.keeps_versions(),
+            has_earlier_versioning,
+            is_in_doubt,
+            lengths,
+        }
     }
 
     /// Returns what the bucket's history window expires, if it has one.

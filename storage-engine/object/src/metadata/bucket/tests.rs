@@ -28,7 +28,8 @@ async fn a_bucket_of_an_earlier_release_goes_on_as_it_did() {
     let mut with_recovery = with_history.clone();
     with_recovery.set_recovery(Some(7), now);
 
-    let replicated = Bucket { is_only_here: false, ..objects.buckets.new_bucket("abc", ON) };
+    let requested = Bucket { is_only_here: false, ..objects.buckets.new_bucket("abc", ON) };
+    let replicated = Bucket { is_versioning_requested: false, ..requested.clone() };
     let locked = Bucket { lock: Some(BucketLock::default()), ..replicated.clone() };
     let local = objects.buckets.new_bucket("abc", Versioning::Unversioned);
     let never_sent = objects.buckets.new_bucket("abc", ON);
@@ -37,6 +38,8 @@ async fn a_bucket_of_an_earlier_release_goes_on_as_it_did() {
         (&replicated, None, (true, None, true)),
         (&replicated, Some(&with_history), (false, Some(7), true)),
         (&replicated, Some(&with_recovery), (false, Some(7), false)),
+        // A node of the earlier release has rewritten the bucket after this one had recorded the request.
+        (&requested, Some(&with_recovery), (true, None, false)),
         (&locked, Some(&with_recovery), (true, None, false)),
         (&local, None, (false, None, false)),
         (&never_sent, None, (true, None, true)),

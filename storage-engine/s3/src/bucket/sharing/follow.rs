@@ -171,7 +171,13 @@ impl Case {
         let days_before_merge = self.effective(bucket, sharing, shared).recovery_days;
 
         let is_new_copy = self.local.stored.held.is_none();
-        for (theirs, may_shorten) in self.peers.iter().filter_map(|peer| self.kept_at(peer, shared)) {
+        for peer in &self.peers {
+            let Some((theirs, may_shorten)) = self.kept_at(peer, shared) else { continue };
+            if !theirs.is_in_doubt || theirs.is_versioning_requested {
+                sharing.in_doubt_at.remove(&peer.name);
+            } else if is_new_copy {
+                sharing.in_doubt_at.insert(peer.name.clone());
+            }
             bucket.has_earlier_versioning |= is_new_copy && theirs.has_earlier_versioning;
             sharing.merge_keep_setting(bucket, &theirs, may_shorten);
         }
@@ -203,10 +209,12 @@ impl Case {
         let is_joining = self.local.notice.bucket.as_ref().is_none_or(|own| !own.is_same(copy));
         let setting = match &theirs.keep {
             Some(setting) if agreed.receives || is_joining => setting.clone(),
-            // Somebody may have asked for versioning there, unless the peer says that its window expires the old versions.
+            // Somebody may have asked for versioning there. A peer with a window may expire the old versions, but it can
+            // only say so after its upgrade.
             None if is_joining => KeepSetting {
                 is_versioning_requested: peer.window_start.is_none(),
                 has_earlier_versioning: peer.window_start.is_some(),
+                is_in_doubt: true,
                 ..KeepSetting::default()
             },
             _ => return None,
