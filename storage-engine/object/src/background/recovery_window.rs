@@ -316,6 +316,7 @@ impl Windows {
     /// Forgets the deleted buckets that a finished pass has found expired, and finally the shadow bucket.
     async fn forget_buckets(&self, name: &str, pass: &Pass) -> Result<(), Error> {
         debug_assert!(pass.next.is_none(), "only a whole pass knows which buckets are needed");
+        let mut window_millis = self.window_millis(name).await?;
         for deleted in self.buckets.deleted(Some(name)).await? {
             // Without a time limit, a bucket stays for as long as its kept records do, so that empty ones do not pile up.
             let millis = |window: RecoveryWindow| window.limited_millis_at(deleted.deleted_millis);
@@ -324,10 +325,12 @@ impl Windows {
             let has_kept_records = pass.needed.contains(&deleted.held.bucket.id);
             if has_expired && !has_kept_records {
                 self.buckets.forget_deleted(&deleted.held.bucket).await?;
+            } else if let Some(window) = deleted.held.recovery_window().filter(|window| window.is_unlimited()) {
+                // A restore of that bucket needs its earlier settings.
+                window_millis = window.millis_at(pass.begun_millis);
             }
         }
 
-        let window_millis = self.window_millis(name).await?;
         let has_earlier_settings = self.buckets.free_earlier_settings(name, window_millis).await?;
         if has_earlier_settings {
             return Ok(());

@@ -315,6 +315,47 @@ async fn a_window_without_a_time_limit_frees_only_what_the_sites_own_rule_has_ex
 }
 
 #[tokio::test]
+async fn a_window_without_a_time_limit_goes_on_recording_settings_and_frees_them_with_the_bucket() {
+    use crate::metadata::bucket::earlier_settings::PREFIX;
+    use crate::metadata::bucket::state::Sharing;
+    use storage_core::shared_buckets::UNLIMITED_DAYS;
+
+    let site = Dated::new("ams", Versioning::Enabled).await;
+    let held = site.objects.buckets.stored_bucket("bucket").await.expect("R");
+    let mut sharing = Sharing::alone(&held.bucket);
+    sharing.set_recovery(Some(UNLIMITED_DAYS), Hlc::from_millis(NOON));
+    site.objects.buckets.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)).await.expect("W");
+
+    let change_at = async |millis: u64| {
+        site.clock.set(millis);
+        let rules = text(&format!("<Filter><Prefix>{millis}/</Prefix></Filter>{PURGE}"));
+        site.objects.buckets.set_bucket_document("bucket", DocumentKind::Lifecycle, Some(rules)).await.expect("W");
+    };
+    let copies = async || {
+        let all = site.objects.system.documents(PREFIX).await.expect("R");
+        Vec::from_iter(all.into_iter().map(|copy| copy.key))
+    };
+
+    // A flood of changes pushes out nothing.
+    for second in 1..=100 {
+        change_at(NOON + second * 1_000).await;
+    }
+    let first = copies().await;
+    change_at(NOON + DAY).await;
+    site.on_day(40).await;
+    assert_eq!(copies().await, first);
+
+    change_at(NOON + 41 * DAY).await;
+    let later = copies().await;
+    assert_eq!((later.len(), &later[..99]), (100, &first[1..]));
+
+    site.objects.bucket_admin.delete_bucket("bucket").await.expect("W");
+    site.clock.set(NOON + 80 * DAY);
+    while Expirer::new(site.objects.clone()).take_turns(Duration::from_mins(1)).await.expect("R") {}
+    assert!(copies().await.is_empty());
+}
+
+#[tokio::test]
 async fn what_is_held_or_retained_waits() {
     let site = Dated::new("ams", Versioning::Enabled).await;
     site.objects.buckets.set_lock("bucket", BucketLock::default()).await.expect("W");

@@ -16,7 +16,7 @@ pub(crate) const PREFIX: &str = "earlier-setting/";
 const OWN: &str = "bucket";
 /// The field of a copy with the time at which this store made it.
 const KEPT: &str = "kept_millis";
-/// The field of a copy with the length of the window at that time.
+/// The field of a copy with the length of the window at that time, or the default length if that had no time limit.
 const WINDOW: &str = "window_millis";
 /// The field that marks the copy of a configuration which had never been set.
 const UNSET: &str = "unset";
@@ -64,6 +64,11 @@ fn prefix(bucket: &Bucket, setting: &str) -> String {
 
 fn number_field(copy: &SystemDocument, field: &str) -> u64 {
     copy.content.fields.get(field).and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+/// Whether a copy is within its own window, or within a present one of `window_millis`.
+fn must_stay(copy: &SystemDocument, window_millis: u64, now_millis: u64) -> bool {
+    number_field(copy, KEPT) + number_field(copy, WINDOW).max(window_millis) > now_millis
 }
 
 /// Returns when a setting in the bucket's own system object last changed.
@@ -118,15 +123,23 @@ impl Buckets {
 
         // Of two changes in one millisecond, the first has the value from before it.
         let copies = self.system.documents(&prefix).await?;
-        if copies.len() >= COPIES_MAX || copies.iter().any(|copy| copy.key == key) {
+        if copies.iter().any(|copy| copy.key == key) {
             return Ok(());
+        }
+
+        // No copy ever leaves a window without a time limit, so the oldest makes room once it has had its own time.
+        let now = self.system.sets.clock.now_millis();
+        if copies.len() >= COPIES_MAX {
+            let oldest = copies.iter().min_by_key(|copy| number_field(copy, KEPT));
+            let may_go = |copy: &&SystemDocument| window.is_unlimited() && !must_stay(copy, 0, now);
+            let Some(oldest) = oldest.filter(may_go) else { return Ok(()) };
+            self.system.delete_document(oldest).await?;
         }
 
         // The passes over the shadow buckets free the copies.
         self.note_shadow(&held.bucket.name, 0).await?;
-        let now = self.system.sets.clock.now_millis();
         content.fields.insert(KEPT.into(), now.to_string());
-        content.fields.insert(WINDOW.into(), window.millis_at(now).to_string());
+        content.fields.insert(WINDOW.into(), window.limited_millis_at(now).to_string());
         self.system.put_document(&key, &content).await.map(drop)
     }
 
@@ -182,7 +195,7 @@ impl Buckets {
         let now = self.system.sets.clock.now_millis();
         let mut has_some = false;
         for copy in self.system.documents(&format!("{PREFIX}{name}/")).await? {
-            if number_field(&copy, KEPT) + number_field(&copy, WINDOW).max(window_millis) > now {
+            if must_stay(&copy, window_millis, now) {
                 has_some = true;
             } else {
                 self.system.delete_document(&copy).await?;
