@@ -5,7 +5,7 @@ use crate::harness::fleet::proxy::Fault;
 use crate::harness::fleet::s3::{S3, sha256};
 use crate::harness::fleet::shape::{Shape, Way};
 use crate::harness::fleet::{BUCKET, Fleet};
-use crate::wait;
+use crate::{harness, wait};
 use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
@@ -127,6 +127,9 @@ async fn the_data_is_sent_if_the_peer_forbids_or_lacks_the_source() {
     for id in fra.s3().ids(BUCKET, "public/small").await {
         fra.s3().purge("public/small", &id).await.unwrap();
     }
+    // The recovery window still has the data, until it is freed.
+    assert_eq!(copied_mib("public/small", "public/kept", 2).await, 0);
+    harness::ended(&fra.cli(&["bucket", "free", BUCKET, "--yes"]).await, 0);
     assert_eq!(copied_mib("public/small", "public/purged", 2).await, 2);
 }
 

@@ -13,7 +13,7 @@ use isthmus_report::space::BucketSpace;
 use isthmus_report::teams::TeamsReport;
 use isthmus_report::verdict::why;
 use isthmus_report::view::links::worst_state;
-use isthmus_report::view::protection::delete_notes;
+use isthmus_report::view::protection::{delete_notes, growing_buckets};
 use isthmus_report::view::{notes, scans};
 use isthmus_report::{PeerReport, SiteReport, forecast};
 use std::path::Path;
@@ -103,7 +103,8 @@ fn attention(status: &Status<'_>, mut view: SitesReport) -> String {
     let report = &status.report;
     let now = SystemClock.now_millis();
     let received = view.received.take().unwrap_or_default();
-    // Current objects alone need no explanation.
+    // The counts say which buckets grow, and may be dropped next, because current objects alone need no explanation.
+    view.protection.unbounded_history = Some(growing_buckets(&view));
     let has_more =
         |it: &BucketSpace| [it.old, Some(it.recoverable), it.uploads].iter().flatten().any(|it| it.count > 0);
     view.recoverable.space.take_if(|all| !all.iter().any(has_more));
