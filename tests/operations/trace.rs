@@ -19,6 +19,7 @@ const KEY: &str = "a-key-that-nobody-shows";
 /// The whole way of a change, as the two sites tell it, behind the name of its request.
 const WAY: &str = "\
 server fra
+  link.deliver internal fra
   link.wait internal fra
     link.push client fra
       peer.apply server ams
@@ -29,9 +30,11 @@ server fra
 /// That of a guard: whoever learns of one passes it on, and is told that it is known.
 const GUARDS_WAY: &str = "\
 server fra
+  link.deliver internal fra
   link.wait internal fra
     link.push client fra
       peer.apply server ams
+        link.deliver internal ams
         link.wait internal ams
           link.push client ams
             peer.apply server fra
@@ -50,6 +53,19 @@ fn way(spans: &[Span], root: &str) -> String {
         let kind = format!("{:?}", span.kind).to_lowercase();
         format!("{} {kind} {}", span.name, span.says("isthmus.site"))
     })
+}
+
+/// Checks that the trace calls the change readable once at the peer, and not already when it is staged.
+fn assert_readable_when_published(spans: &[Span]) {
+    let is_of = |span: &Span, site: &str| span.says("isthmus.site") == site;
+    let delivered: Vec<_> = spans.iter().filter(|s| s.name == "link.deliver" && is_of(s, "fra")).collect();
+    let [delivered] = &delivered[..] else { panic!("one publication: {spans:#?}") };
+    assert_eq!(delivered.events, ["readable"]);
+    assert!(spans.iter().all(|s| s.name != "peer.apply" || s.events.is_empty()), "{spans:#?}");
+
+    // The link's clock counts whole milliseconds.
+    let commit = spans.iter().find(|s| s.name == "store.commit" && is_of(s, "ams")).expect("a commit at the peer");
+    assert!(commit.ended <= delivered.ended + 1_000_000, "{spans:#?}");
 }
 
 /// The same with times, for people (docs/design/workers.md).
@@ -225,8 +241,8 @@ async fn one_trace_leads_from_the_put_to_the_version_at_the_other_site() {
     assert_eq!(way(&spans, CLIENT), way_of("PutObject"), "{spans:#?}");
     assert_eq!(spans.len(), WAY.lines().count(), "a span without its parent: {spans:#?}");
     let apply = spans.iter().find(|s| s.name == "peer.apply").expect("it is in the tree");
-    assert_eq!(apply.events, ["readable"]);
-    for (name, value) in [("peer", "fra"), ("origin", "fra"), ("bucket", BUCKET), ("outcome", "applied")] {
+    assert_readable_when_published(&spans);
+    for (name, value) in [("peer", "fra"), ("origin", "fra"), ("bucket", BUCKET), ("outcome", "staged")] {
         assert_eq!(apply.says(&format!("isthmus.{name}")), value);
     }
     let put = spans.iter().find(|s| s.name == "S3.PutObject").expect("it is in the tree");
@@ -238,12 +254,14 @@ async fn one_trace_leads_from_the_put_to_the_version_at_the_other_site() {
         println!("{}", timed(&spans, CLIENT));
         assert_eq!((way(&spans, CLIENT), spans.len()), (way_of(request), WAY.lines().count()), "{spans:#?}");
         assert!(spans.iter().all(|s| !s.says("isthmus.version_id").is_empty()), "{spans:#?}");
+        assert_readable_when_published(&spans);
     }
 
     for (request, trace) in &guards {
         let spans = collector.of(trace);
         println!("{}", timed(&spans, CLIENT));
         assert_eq!(way(&spans, CLIENT), format!("S3.{request} {GUARDS_WAY}"), "{spans:#?}");
+        assert_readable_when_published(&spans);
     }
 
     assert!(collector.of(&unsampled).is_empty(), "{:#?}", collector.of(&unsampled));
@@ -261,6 +279,7 @@ async fn one_trace_leads_from_the_put_to_the_version_at_the_other_site() {
     assert!(later.iter().all(|s| s.links == [first.id.clone()] && s.parent == first.parent), "{spans:#?}");
     assert_eq!(later.iter().filter(|s| !s.is_failure).count(), 1, "one attempt succeeds: {spans:#?}");
     assert_eq!(spans.iter().filter(|s| s.name == "link.wait").count(), 1, "{spans:#?}");
+    assert_readable_when_published(&spans);
     let is_there = |id: &str| id == CLIENT || spans.iter().any(|s| s.id == id);
     assert!(spans.iter().all(|s| is_there(&s.parent)), "a span without its parent: {spans:#?}");
     fleet.no_alarm();

@@ -3,11 +3,12 @@
 //! DEBUG.
 use super::sampler::{format_traceparent, parse};
 use super::{Cause, Traces};
+use isthmus_link::Outcome;
 use isthmus_peer::Ack;
-use opentelemetry::trace::{Span as _, SpanBuilder, SpanContext, SpanKind, Status, TraceContextExt, Tracer as _};
+use opentelemetry::trace::{Span, SpanBuilder, SpanContext, SpanKind, Status, TraceContextExt, Tracer as _};
 use opentelemetry::{Context, KeyValue};
 use sha2::{Digest, Sha256};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use storage_model::version::VersionId;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
@@ -16,9 +17,10 @@ pub const TARGET: &str = "isthmus_trace";
 
 const LINK_WAIT: &str = "link.wait";
 const LINK_PUSH: &str = "link.push";
+const LINK_DELIVER: &str = "link.deliver";
 const PEER_APPLY: &str = "peer.apply";
 const STORE_COMMIT: &str = "store.commit";
-/// Event in `peer.apply`: the version became readable here.
+/// The event that the receiving site shows the change: in `peer.apply`, or in `link.deliver` if the change was staged.
 const READABLE: &str = "readable";
 
 const SITE: &str = "isthmus.site";
@@ -93,9 +95,10 @@ impl Work {
         }
     }
 
-    /// Ends the span with the acknowledgement that this site sends to the peer.
-    pub fn answered(self, ack: &Ack) {
+    /// Ends the span with the acknowledgement that this site sends to the peer. A staged change is not readable yet.
+    pub fn answered(self, ack: &Ack, is_staged: bool) {
         let (outcome, failure) = match ack {
+            Ack::Applied if is_staged => ("staged", None),
             Ack::Applied => {
                 self.span.add_event(READABLE, Vec::new());
                 ("applied", None)
@@ -120,16 +123,37 @@ impl Work {
 /// the `traceparent` of the request that made the change. Returns the `traceparent` for the change's transfer, or `None` if
 /// the request is not sampled.
 pub fn wait(cause: &str, transfer: &Transfer<'_>, since: u64, now: u64) -> Option<String> {
+    let mut span = begin_in_past(LINK_WAIT, cause, transfer, since)?;
+    span.end_with_timestamp(time_of(now.max(since)));
+    Some(format_traceparent(span.span_context()))
+}
+
+/// Records a span from the commit of a staged change until the peer has reported its publication. The arguments are those of
+/// [`wait`]. Returns the trace ID, or `None` if the request is not sampled.
+pub fn deliver(cause: &str, transfer: &Transfer<'_>, since: u64, now: u64, outcome: Outcome) -> Option<String> {
+    let mut span = begin_in_past(LINK_DELIVER, cause, transfer, since)?;
+    let end = time_of(now.max(since));
+
+    span.set_attribute(KeyValue::new(OUTCOME, outcome.word()));
+    if outcome != Outcome::Superseded {
+        span.add_event_with_timestamp(READABLE, end, Vec::new());
+    }
+    span.end_with_timestamp(end);
+    Some(span.span_context().trace_id().to_string())
+}
+
+/// Starts a span that is over when it is recorded, so that no `tracing` span could be open during it.
+fn begin_in_past(name: &'static str, cause: &str, transfer: &Transfer<'_>, since: u64) -> Option<impl Span> {
     let traces = super::traces()?;
     let parent = traces.traced_parent(cause)?;
-    let at = |millis: u64| UNIX_EPOCH + Duration::from_millis(millis);
     let attributes = transfer_attributes(transfer).into_iter().chain(traces.site()).collect::<Vec<_>>();
-    let builder = SpanBuilder::from_name(LINK_WAIT).with_kind(SpanKind::Internal).with_start_time(at(since));
+    let builder = SpanBuilder::from_name(name).with_kind(SpanKind::Internal).with_start_time(time_of(since));
     let builder = builder.with_attributes(attributes);
-    // The wait is over when it is recorded, so no `tracing` span could be open during it.
-    let mut span = traces.tracer.build_with_context(builder, &Context::new().with_remote_span_context(parent));
-    span.end_with_timestamp(at(now.max(since)));
-    Some(format_traceparent(span.span_context()))
+    Some(traces.tracer.build_with_context(builder, &Context::new().with_remote_span_context(parent)))
+}
+
+fn time_of(unix_millis: u64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(unix_millis)
 }
 
 /// Starts the span of one attempt to send a version. `under` is the `traceparent` of the preceding wait, and retries link to

@@ -36,9 +36,10 @@ impl SiteReceiver {
     pub(super) async fn receive_traced(&self, mut incoming: Incoming, slot: Option<Slot>) -> Ack {
         let Some(work) = span_of(&incoming) else { return self.receive_version(incoming, slot).await };
 
+        let is_staged = slot.is_some();
         incoming.traceparent = Some(work.traceparent());
         let ack = self.receive_version(incoming, slot).instrument(work.in_log()).await;
-        work.answered(&ack);
+        work.answered(&ack, is_staged);
         ack
     }
 

@@ -30,7 +30,8 @@ async fn send(route: &Route, settings: &Settings, peer: &FarEnd, deletes: Vec<Ch
         return Input::Sent { applied: Vec::new(), next: None };
     }
 
-    let push = |it: Change| async move { (peer.push(route, settings, &it.version, None).await, it) }.boxed();
+    let push =
+        |it: Change| async move { (peer.push(route, settings, &it.version, it.traceparent.clone()).await, it) }.boxed();
     let mut results = stream::iter(deletes).map(push).buffer_unordered(DELETES_AT_ONCE);
     let mut applied = Vec::new();
     let mut next = Some(end);

@@ -4,7 +4,7 @@ use super::batch::PAUSE;
 use super::count::{self, BucketSize};
 use super::ordered::{Mark, OrderInput, send_mark};
 use super::{Ended, RunningLink, obstacle, receipt};
-use crate::outbound::send::attempts::Attempt;
+use crate::outbound::send::attempts::{Attempt, trace_publication};
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::order::Passage;
 use crate::outbound::send::push::{Pushed, Route, erasure};
@@ -167,8 +167,11 @@ impl RunningLink<'_> {
     }
 
     /// Counts a staged change that the peer has published, and confirms it to the client that waits.
-    fn count_published(&mut self, Change { version, pending_since, .. }: Change, outcome: Outcome) {
-        self.brought.op = Some(Op::of(&version));
+    fn count_published(&mut self, change: Change, outcome: Outcome) {
+        // The transfer has ended in an earlier step, and what has landed in this one may be another change.
+        let trace = trace_publication(&self.labels, &change, outcome, self.clock.now_millis());
+        let Change { version, pending_since, .. } = change;
+        self.brought = Brought { op: Some(Op::of(&version)), trace };
         let bytes = if version.is_live() { version.birth.as_ref().map_or(0, |birth| birth.size_bytes) } else { 0 };
         self.count_done(outcome, pending_since, bytes);
 

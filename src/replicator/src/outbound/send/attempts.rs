@@ -1,7 +1,7 @@
 //! Creates trace spans for a link's transfer attempts. Each attempt is a child of the span for the preceding wait, and
 //! retries refer to the first attempt. Nothing is stored for versions that are not sampled.
 use super::push::Pushed;
-use isthmus_link::{Change, Failure};
+use isthmus_link::{Change, Failure, Outcome};
 use isthmus_report::labels::LinkLabels;
 use isthmus_telemetry::trace::span::{self, Transfer, Work};
 use parking_lot::Mutex;
@@ -13,12 +13,13 @@ use storage_model::version::VersionId;
 /// attempts are not traced.
 const REMEMBERED_MAX: usize = 1024;
 
-/// Key and id of a version in the link's bucket.
-type VersionKey = (String, VersionId);
+/// The key and ID of a version, and the traceparent of the request that changed it. In commit order, several changes of one
+/// version can fail together, and each stays in its own trace.
+type ChangeKey = (String, VersionId, String);
 
 /// Remembers the earlier traced attempts of versions that have not replicated yet, so that retries can refer to them.
 #[derive(Debug, Default)]
-pub(crate) struct Attempts(Mutex<BTreeMap<VersionKey, EarlierAttempts>>);
+pub(crate) struct Attempts(Mutex<BTreeMap<ChangeKey, EarlierAttempts>>);
 
 /// The earlier attempts of one version.
 #[derive(Clone, Debug)]
@@ -34,7 +35,7 @@ struct EarlierAttempts {
 #[derive(Debug)]
 pub(crate) struct Attempt {
     of: Arc<Attempts>,
-    name: VersionKey,
+    name: ChangeKey,
     tried: EarlierAttempts,
     work: Option<Work>,
 }
@@ -53,9 +54,8 @@ impl Attempts {
         )
     }
 
-    /// Starts tracing a retry of a failed version. `now` is in Unix milliseconds. `cause` is used if the version failed
-    /// before this process started. It comes from the journal and holds the original request's `traceparent` and the time
-    /// since which the version has been pending.
+    /// Starts tracing a retry of a failed version. `now` is in Unix milliseconds. `cause` comes from the retry row, and
+    /// holds the original request's `traceparent` and the time since which the version has been pending.
     pub(crate) fn start_retry(
         self: &Arc<Self>,
         labels: &LinkLabels,
@@ -67,22 +67,20 @@ impl Attempts {
     }
 
     fn begin(self: &Arc<Self>, way: &Transfer, cause: Option<(&str, u64)>, bytes: u64, now: u64) -> Option<Attempt> {
+        let (cause, since) = cause?;
+        let name: ChangeKey = (way.key.into(), way.version, cause.into());
+
         // If the peer was away, the feed yields a change again.
-        let tried = self.known(way.key, way.version);
+        let tried = self.0.lock().get(&name).cloned();
         let under = match &tried {
             Some(tried) => tried.under.clone(),
-            None => cause.and_then(|(cause, since)| span::wait(cause, way, since, now))?,
+            None => span::wait(cause, way, since, now)?,
         };
         let attempts = tried.as_ref().map_or(0, |t| t.attempts) + 1;
         let work = span::push(&under, way, bytes, attempts, tried.as_ref().map(|t| t.first.as_str()))?;
         let first = tried.map_or_else(|| work.traceparent(), |t| t.first);
         let tried = EarlierAttempts { under, first, attempts };
-        Some(Attempt { of: self.clone(), name: (way.key.into(), way.version), tried, work: Some(work) })
-    }
-
-    fn known(&self, key: &str, version: VersionId) -> Option<EarlierAttempts> {
-        let known = self.0.lock();
-        if known.is_empty() { None } else { known.get(&(key.to_owned(), version)).cloned() }
+        Some(Attempt { of: self.clone(), name, tried, work: Some(work) })
     }
 }
 
@@ -136,6 +134,13 @@ impl Drop for Attempt {
             self.remember();
         }
     }
+}
+
+/// Records in its trace that the peer has published a staged change. Returns the trace ID if the change is sampled.
+pub(crate) fn trace_publication(labels: &LinkLabels, change: &Change, outcome: Outcome, now: u64) -> Option<String> {
+    let cause = change.traceparent.as_deref()?;
+    let transfer = describe_transfer(labels, &change.version.key, change.version.id);
+    span::deliver(cause, &transfer, change.pending_since, now, outcome)
 }
 
 fn describe_transfer<'a>(labels: &'a LinkLabels, key: &'a str, version: VersionId) -> Transfer<'a> {
