@@ -57,7 +57,7 @@ async fn each_bucket_has_its_own_time_and_a_stopped_one_degrades_the_archive() {
 
     archive.purge("logs").await;
     archive.s3.delete_bucket().bucket("logs").send().await.unwrap();
-    archive.until_prints("status", &["logs from fra: unknown; it is in conflict", "media from fra: until"]).await;
+    archive.until_prints("status", &["logs from fra: unknown; it is in conflict", "media from fra: consistent as of"]).await;
     assert_eq!(until_current(archive, "media").await.until, None);
 }
 
@@ -73,7 +73,7 @@ async fn a_filter_or_an_excluded_bucket_is_not_everything() {
     fra.remove_resource("ReplicationRule", "public");
     archive.until_prints("status", &["has everything that fra wrote"]).await;
     fra.run("replicate --all --to ams --exclude scratch --no-wait", 0).await;
-    archive.until_prints("status", &["has what fra replicates here until", "media from fra: until"]).await;
+    archive.until_prints("status", &["has what fra replicates here until", "media from fra: consistent as of"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
