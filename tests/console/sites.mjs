@@ -64,7 +64,9 @@ await run({
     await fra.fill({ Except: "tmp-*, scratch", "Days to keep": "40" });
     await show(fra, "site-edit");
     assert.equal(await post(fra, "/sites/replicate", { peer: "ams", "template.bandwidthLimit": "50Mi" }), 204);
-    await fra.follow("Save");
+    await fra.click("Save");
+    await fra.sees("photos: Versioning was asked for");
+    await fra.follow("Done");
     for (const text of ["except tmp-*, scratch", "50Mi", "The default: 30 days"]) await fra.sees(text);
     await fra.inspect("site-card");
     // The history window applies only where nobody has asked for versioning.
