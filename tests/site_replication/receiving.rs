@@ -57,7 +57,9 @@ async fn each_bucket_has_its_own_time_and_a_stopped_one_degrades_the_archive() {
 
     archive.purge("logs").await;
     archive.s3.delete_bucket().bucket("logs").send().await.unwrap();
-    archive.until_prints("status", &["logs from fra: unknown; it is in conflict", "media from fra: consistent as of"]).await;
+    archive
+        .until_prints("status", &["logs from fra: unknown; it is in conflict", "media from fra: consistent as of"])
+        .await;
     assert_eq!(until_current(archive, "media").await.until, None);
 }
 

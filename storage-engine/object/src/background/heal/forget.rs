@@ -232,7 +232,8 @@ impl Healer {
         for bucket in [buckets, self.store.buckets.list_shadows().await?].concat() {
             // A team's deleted data counts against a limit only during its recovery window, so it must not stay longer.
             let window = keep_purged.get(&bucket.name).copied().flatten();
-            let of_team = window.map(|it| Duration::from_millis(if bucket.id.is_shadow() { 0 } else { it.millis() }));
+            let window_millis = window.map(|it| it.millis_at(self.set.clock.now_millis()));
+            let of_team = window_millis.map(|it| Duration::from_millis(if bucket.id.is_shadow() { 0 } else { it }));
             let floor =
                 match (keep_purged.contains_key(&bucket.name), self.forgetting.state.lock().locked_for.or(of_team)) {
                     (false, _) => floor,
