@@ -399,8 +399,10 @@ async fn the_expired_history_of_a_locked_bucket_counts_against_its_team() {
         let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
         sharing.team = team;
         sharing.set_recovery(Some(10), objects.clock.present());
-        sharing.set_window(Some(10), objects.clock.present());
         Box::pin(objects.buckets.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
+        let rules = "<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status><NoncurrentVersionExpiration>\
+                     <NoncurrentDays>10</NoncurrentDays></NoncurrentVersionExpiration></Rule></LifecycleConfiguration>";
+        objects.buckets.set_bucket_document("vault", DocumentKind::Lifecycle, Some(rules.into())).await.unwrap();
         for len in [200, 1] {
             objects.operations.put("vault", "key", NewObject::default(), body(len)).await.unwrap();
         }
