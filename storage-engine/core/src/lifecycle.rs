@@ -6,6 +6,7 @@
 //! `object/src/background/lifecycle.rs` applies the actions.
 //!
 //! Source: Amazon S3 User Guide, "Lifecycle configuration elements" and "Expiring objects".
+mod amount;
 mod document;
 mod due;
 mod earlier;
@@ -14,6 +15,7 @@ pub mod sources;
 #[cfg(test)]
 mod tests;
 
+pub use amount::Amount;
 pub use document::check_unique_tags;
 pub use due::{Due, Fate, History, Transition, midnight_after};
 pub use earlier::{EarlierHistory, Sieve};

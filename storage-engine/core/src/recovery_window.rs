@@ -1,5 +1,7 @@
 //! Decides a bucket's recovery window and how long its old versions stay, from the settings of its site, its class and the
 //! bucket itself, and from how it is replicated. Pure.
+pub mod keep;
+
 use crate::bucket_pattern;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

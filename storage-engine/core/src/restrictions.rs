@@ -13,7 +13,7 @@ mod tests;
 pub use received::{Entry, Received, Route};
 
 use crate::lifecycle::{HISTORY_RULE, Lifecycle, LifecycleRule};
-use crate::shared_buckets::KeepSetting;
+use crate::recovery_window::keep::KeepSetting;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -8,7 +8,6 @@
 //! See `docs/design/site-replication.md`.
 pub mod entry;
 pub mod flows;
-pub mod keep;
 pub mod merge;
 pub mod notice;
 pub mod preview;
@@ -17,11 +16,11 @@ pub mod scope;
 pub mod standing;
 pub mod stream;
 
+pub use crate::recovery_window::keep::{KeepSetting, Lengths};
 pub use crate::recovery_window::{
     DEFAULT_DAYS, Effective, NamedWindow, Overrides, Source, Subject, UNLIMITED_DAYS, Window, Windows,
 };
 pub use flows::Flows;
-pub use keep::KeepSetting;
 pub use request::{Binding, BucketState, BucketStatus, OPERATION, PeerStatus, Request, Response, Status};
 pub use scope::{ClassScope, Scope};
 pub use stream::Message;

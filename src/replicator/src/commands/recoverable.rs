@@ -14,8 +14,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use storage_core::lifecycle::Amount;
 use storage_core::shared_buckets::UNLIMITED_DAYS;
-use storage_core::shared_buckets::preview::Amount;
 use storage_object::lifecycle::Place;
 use storage_object::recovery_window::{
     self, Counted, Free, FreeOld, FreeWritten, Freed, FreedOld, Position, Recoverable,

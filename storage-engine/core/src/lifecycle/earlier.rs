@@ -3,8 +3,7 @@
 //! A version belongs to the earlier history if it was already noncurrent when the window began. The date of the next version
 //! cannot decide that, because the versions in between expire. So a version from before the window expires only with evidence
 //! that it was still current afterwards: a later write that names it as its base. Losing that evidence keeps the version.
-use super::{Due, Fate};
-use crate::shared_buckets::preview::Amount;
+use super::{Amount, Due, Fate};
 use storage_model::version::{Hlc, Order, Version};
 
 /// The versions that a history window must not expire, because they were already noncurrent when the window began.

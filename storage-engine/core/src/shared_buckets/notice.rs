@@ -1,7 +1,7 @@
 //! [`Notice`]: the state of one bucket name that a store sends to a peer, and what the notices of two stores allow.
 use super::entry::{Generations, Setting, SharedBucket, includes};
-use super::keep::KeepSetting;
 use super::scope::Rejection;
+use crate::recovery_window::keep::KeepSetting;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

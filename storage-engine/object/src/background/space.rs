@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_core::shared_buckets::preview::Amount;
+use storage_core::lifecycle::Amount;
 use storage_model::record::BucketId;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};

@@ -11,7 +11,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use storage_core::bucket_pattern::any_matches;
-use storage_core::shared_buckets::preview::{Amount, OldVersions, ProposedWindows, WindowEffect};
+use storage_core::lifecycle::Amount;
+use storage_core::shared_buckets::preview::{OldVersions, ProposedWindows, WindowEffect};
 use storage_core::shared_buckets::{Request, Response, Windows};
 
 const EXPIRES_NOW: &str = "will be deleted permanently by midnight (UTC), beginning in five minutes.";

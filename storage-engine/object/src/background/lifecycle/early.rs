@@ -10,8 +10,7 @@ use crate::metadata::feed::floors::Floors;
 use crate::request::writer::{Keeping, VersionWriter};
 use crate::{Bucket, Error};
 use futures::future::try_join_all;
-use storage_core::lifecycle::{Due, Fate, Lifecycle};
-use storage_core::shared_buckets::preview::Amount;
+use storage_core::lifecycle::{Amount, Due, Fate, Lifecycle};
 
 /// The versions after which a step ends.
 const STEP_VERSIONS: usize = 2_000;

@@ -2,8 +2,8 @@
 use super::{Lifecycles, SetRules};
 use crate::Error;
 use crate::metadata::bucket::state::StoredBucket;
-use storage_core::lifecycle::midnight_after;
-use storage_core::shared_buckets::preview::{Amount, OldVersions};
+use storage_core::lifecycle::{Amount, midnight_after};
+use storage_core::shared_buckets::preview::OldVersions;
 use tokio::time::Instant;
 
 impl Lifecycles {

@@ -7,8 +7,7 @@ use crate::set::quiet::{Quiet, Sought, successor};
 use crate::set::resolve::newest;
 use crate::set::scan::Depth;
 use crate::set::union::order;
-use storage_core::lifecycle::{Due, EarlierHistory, History, Lifecycle, Sieve, Transition, midnight_after};
-use storage_core::shared_buckets::preview::Amount;
+use storage_core::lifecycle::{Amount, Due, EarlierHistory, History, Lifecycle, Sieve, Transition, midnight_after};
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Hlc, VersionKind};
 

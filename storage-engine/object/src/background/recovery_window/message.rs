@@ -7,7 +7,7 @@ use crate::metadata::lifecycle_place::Place;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use storage_core::feed::Cursor;
-use storage_core::shared_buckets::preview::Amount;
+use storage_core::lifecycle::Amount;
 
 /// The name of a [`Request`] in the private API.
 pub const OPERATION: &str = "recovery";
