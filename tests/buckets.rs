@@ -193,7 +193,8 @@ async fn every_bucket_that_does_not_fit_has_its_reason_and_stops_nothing_else() 
             world.ams.buckets.create_bucket(bucket, versioning).await.unwrap();
         }
     }
-    world.fra.buckets.create_bucket("here-plain", Versioning::Unversioned).await.unwrap();
+    world.fra.buckets.create_bucket("here-plain", Versioning::Enabled).await.unwrap();
+    world.fra.bucket_admin.set_versioning("here-plain", Versioning::Suspended).await.unwrap();
     world.run();
     let held = [
         ("locked", "ObjectLockMismatch"),

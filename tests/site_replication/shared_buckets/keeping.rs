@@ -177,3 +177,30 @@ async fn a_copy_from_an_earlier_release_keeps_its_versions_until_that_says_that_
         assert_eq!(days(&rebuilt).await, (Some(30), None));
     }
 }
+
+#[tokio::test]
+async fn a_rule_turns_on_automatic_versioning_only_in_a_bucket_that_it_sends_and_that_never_had_any() {
+    let fra = Store::simulated("fra").await;
+    let buckets = &fra.objects.buckets;
+    for name in ["sent", "imported", "team-a"] {
+        buckets.create_bucket(name, Versioning::Unversioned).await.unwrap();
+    }
+    buckets.create_bucket("suspended", Versioning::Enabled).await.unwrap();
+    fra.objects.bucket_admin.set_versioning("suspended", Versioning::Suspended).await.unwrap();
+
+    let mut flows = Flows::default();
+    let of_peer = flows.peers.entry("ams".into()).or_default();
+    of_peer.sent.extend(["sent", "suspended"].map(String::from));
+    of_peer.receive("imported");
+    of_peer.receive("team-*");
+    fra.ask(Request::ConfigureDefaults { peers: Default::default(), windows: Windows::default(), flows }).await;
+
+    assert!(buckets.stored_bucket("sent").await.unwrap().bucket.is_versioning_automatic());
+    for (name, versioning) in [
+        ("suspended", Versioning::Suspended),
+        ("imported", Versioning::Unversioned),
+        ("team-a", Versioning::Unversioned),
+    ] {
+        assert_eq!(buckets.stored_bucket(name).await.unwrap().bucket.versioning, versioning, "{name}");
+    }
+}

@@ -110,6 +110,11 @@ impl Case {
         self.purpose.is_none() && !is_migrating
     }
 
+    /// Whether a written rule of this site sends the bucket, which needs versioning for that.
+    fn is_sent_by_rule(&self) -> bool {
+        self.flows.as_ref().is_some_and(|flows| flows.peers.values().any(|it| it.sent.contains(&self.local.name)))
+    }
+
     /// Returns the windows of the bucket, whose settings are `shared`.
     fn effective(&self, bucket: &Bucket, sharing: &Sharing, shared: &SharedBucket) -> Effective {
         let class = shared.team().map(|team| team.class);
@@ -388,6 +393,10 @@ impl Case {
             class_terms(&self.classes, own).is_some_and(|it| !it.has_peers && (it.is_strict || !was_shared));
         let mut sharing = Sharing { is_selected: false, stays_here, declared_at: BTreeMap::new(), ..before.clone() };
         let mut bucket = held.bucket.clone();
+        // A suspension is a client's choice, so only a bucket that has never been versioned follows its rule.
+        if bucket.versioning == Versioning::Unversioned && self.is_sent_by_rule() && self.may_have_window() {
+            bucket.versioning = Versioning::Enabled;
+        }
         self.set_windows(handler, &mut bucket, &mut sharing, own);
         if sharing == before && bucket == held.bucket {
             return Ok(false);
