@@ -164,3 +164,20 @@ async fn the_advice_of_a_single_bucket_works_when_pasted_and_a_dry_run_shows_its
 
     fra.until_prints("status", &["HEALTHY", "photos at ams: consistent"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn auto_ends_a_length_that_has_come_from_a_peer() {
+    let sites = Sites::start(2).await;
+    let [fra, ams] = sites.first();
+    fra.create_bucket("photos").await;
+    fra.run("replicate photos --with ams", 0).await;
+    fra.run("replicate photos --recovery-window 60d", 0).await;
+    ams.until_prints("bucket show photos", &["recovery window  60 days", "from another site"]).await;
+
+    fra.run("replicate photos --recovery-window 2d", 0).await;
+    fra.run("replicate photos --recovery-window auto", 0).await;
+    assert_says(&ams.run("replicate photos --recovery-window auto", 0).await, &["photos now has the recovery window"]);
+    ams.until_prints("bucket show photos", &["recovery window  30 days", "recovery source  the default"]).await;
+    ams.run("replicate absent --recovery-window auto", 64).await;
+}

@@ -269,6 +269,13 @@ impl SiteReplication<'_> {
         let members = self.group_members();
         let mut changed = Vec::new();
         let planned = edit::plan(&stored, &self.local.site, request, &site_ids)?;
+        if let Some(bucket) = window::bucket_with_auto(request).filter(|_| planned.is_empty()) {
+            if own.external.is_some() || Box::pin(self.local.settings(bucket)).await?.is_none() {
+                return Err(Error::NotFound(format!("this site has no bucket {bucket} with a recovery window")));
+            }
+            let notes = window::describe(request, bucket).into_iter();
+            outcome.bucket_notes.extend(notes.map(|message| WindowNote { is_warning: false, message }));
+        }
         let groups = self.groups_with(&planned)?;
         let windows = recovery_window::windows_with(&self.local.rules.borrow(), &self.local.site, &groups);
         window::check_effect(request, &windows)?;
@@ -332,9 +339,7 @@ impl SiteReplication<'_> {
                 }
             }
             // This comes first, so that no length from a peer applies when the bucket's own one ends.
-            let asks_for_auto = request.spec.get(window::FIELD).is_some_and(|it| it.is_null());
-            if let Some(bucket) = &request.bucket
-                && asks_for_auto
+            if let Some(bucket) = window::bucket_with_auto(request)
                 && !request.dry_run
                 && own.external.is_none()
             {

@@ -71,8 +71,10 @@ pub(super) fn plan(
     }
     if request.peers.is_empty() {
         let planned = window::plan(stored, &own, site, request);
-        // A bucket's history window is a lifecycle rule, and needs no resource.
-        if planned.is_empty() && !request.spec.contains_key(window::HISTORY_FIELD) {
+        // A bucket's history window is a lifecycle rule, and a length from a peer is stored in the bucket.
+        let needs_no_resource =
+            request.spec.contains_key(window::HISTORY_FIELD) || window::bucket_with_auto(request).is_some();
+        if planned.is_empty() && !needs_no_resource {
             return Err(Error::NotFound("no such recovery window or ordering is set; see `isthmus status`".into()));
         }
         return Ok(planned);

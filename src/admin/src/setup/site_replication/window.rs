@@ -37,6 +37,11 @@ pub(super) fn needs_no_peer(SiteRequest { spec, bucket, .. }: &SiteRequest) -> b
     !spec.is_empty() && spec.iter().all(|(name, it)| is_window(name) || name == "template" && is_ordering(it))
 }
 
+/// Returns the bucket whose own recovery window a request ends.
+pub(super) fn bucket_with_auto(request: &SiteRequest) -> Option<&str> {
+    request.bucket.as_deref().filter(|_| request.spec.get(FIELD).is_some_and(Json::is_null))
+}
+
 /// Refuses an ordering for a bucket whose written rule has chosen the other one. `stored` has the rules.
 pub(super) fn check_rules(request: &SiteRequest, stored: &Inventory) -> Result<(), Error> {
     let Some(ordering) = request.spec.get("template").and_then(|it| it["ordering"].as_str()) else { return Ok(()) };
