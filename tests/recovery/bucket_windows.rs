@@ -181,3 +181,20 @@ async fn auto_ends_a_length_that_has_come_from_a_peer() {
     ams.until_prints("bucket show photos", &["recovery window  30 days", "recovery source  the default"]).await;
     ams.run("replicate absent --recovery-window auto", 64).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_bucket_shows_the_earlier_length_after_a_peer_has_shortened_its_window() {
+    let sites = Sites::start(2).await;
+    let [fra, ams] = sites.first();
+    fra.share(&["ams"], json!({"settings": "Enabled"}));
+    ams.share(&["fra"], json!({"settings": "Enabled"}));
+    fra.create_bucket("photos").await;
+    ams.until_bucket("photos", true).await;
+    until_kept(ams, "photos", (Some(30), 0)).await;
+
+    fra.run("replicate photos --recovery-window 2d", 0).await;
+    let grace = "from another site; the earlier length of 30 days protects the data until 20";
+    ams.until_prints("bucket show photos", &["recovery window  2 days", grace]).await;
+    assert!(!fra.run("bucket show photos", 0).await.contains("the earlier length"));
+}

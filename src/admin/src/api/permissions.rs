@@ -3,12 +3,14 @@
 //! This is not a route of the admin API. It changes nothing, and describes only buckets that the caller may list.
 use bytes::Bytes;
 use hyper::Response;
+use isthmus_report::history::exact_time;
 use serde::Deserialize;
 use serde_json::json;
 use std::sync::Arc;
 use storage_core::access::{BUCKET_ARN, NamedPolicy, action};
 use storage_core::restrictions::{Entry, Restriction};
 use storage_core::shared_buckets::{Request, Response as StoreResponse};
+use storage_object::bucket::state::StoredBucket;
 use storage_object::site_roles;
 use storage_s3::admin::{AccessQuestion, AdminCall, Caller, accepts_deletes_as_standby, accepts_settings_as_standby};
 
@@ -92,10 +94,11 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
             // A store that no replicator has configured yet does not know where its windows come from.
             let request = Request::Settings { bucket: bucket.clone() };
             if let Ok(StoreResponse::Settings(windows)) = call.provisioner.share_buckets(request).await {
+                let grace = describe_grace(&held, call.objects.clock.present().millis()).unwrap_or_default();
                 facts["windows"] = json!({
                     "history_days": windows.history_days,
                     "history_source": windows.history_source.to_string(),
-                    "recovery_source": windows.recovery_source.to_string(),
+                    "recovery_source": format!("{}{grace}", windows.recovery_source),
                 });
             }
         }
@@ -122,6 +125,12 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
         body["folders"] = own_folders(caller).await.into();
     }
     super::json_response(hyper::StatusCode::OK, body.to_string())
+}
+
+/// Returns what to add to the source of a window that a peer has shortened, while the earlier length still counts.
+fn describe_grace(held: &StoredBucket, now_millis: u64) -> Option<String> {
+    let (days, until_millis) = held.sharing.as_ref()?.recovery?.earlier_length(now_millis)?;
+    Some(format!("; the earlier length of {days} days protects the data until {}", exact_time(until_millis)))
 }
 
 /// Describes a restriction from another site.

@@ -375,6 +375,11 @@ impl RecoveryWindow {
         self.grace.filter(|grace| now_millis < grace.until_millis)
     }
 
+    /// Returns the longer length in days that still counts after a peer has shortened the window, and until when it does.
+    pub fn earlier_length(self, now_millis: u64) -> Option<(u32, u64)> {
+        self.grace_at(now_millis).filter(|grace| grace.days > self.days).map(|grace| (grace.days, grace.until_millis))
+    }
+
     /// Returns for how long the site keeps what is removed at this time.
     pub(crate) fn millis_at(self, now_millis: u64) -> u64 {
         let earlier_days = self.grace_at(now_millis).map_or(0, |grace| grace.days);
