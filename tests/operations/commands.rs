@@ -73,7 +73,7 @@ async fn a_document_that_suspends_is_not_overruled_by_resume() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_refused_version_is_parked_with_its_reason_and_goes_when_told() {
+async fn a_refused_version_is_parked_with_its_reason_and_goes_once_it_is_granted() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     ams.edit("rules/peer-fra.yaml", "bucket: orders,", "bucket: orders, prefix: public/,");
@@ -99,13 +99,12 @@ async fn a_refused_version_is_parked_with_its_reason_and_goes_when_told() {
     .await;
     let none = ended(&fra.cli(&["rule", "retry", "orders", "--key", "b"]).await, 1);
     assert!(none.starts_with("NONE"), "{none}");
+    until("it is retried", async || fra.cli(&["rule", "retry", "orders", "--parked"]).await.status.success()).await;
+    until("it is parked again", async || parked("a").await.is_some()).await;
     ams.edit("rules/peer-fra.yaml", "prefix: public/,", "");
-    // The grant takes effect within a moment; a version that comes before is parked once more.
-    let mut has_retried = false;
     until("all arrive", async || {
-        has_retried |= fra.cli(&["rule", "retry", "orders", "--parked"]).await.status.success();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        has_retried && fra.cli(&["rule", "backlog"]).await.status.success() && ams.s3().is_listed("a", &id).await
+        fra.cli(&["rule", "backlog"]).await.status.success() && ams.s3().is_listed("a", &id).await
     })
     .await;
     fleet.drained(TIMEOUT).await;

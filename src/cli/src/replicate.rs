@@ -424,7 +424,8 @@ fn summary(args: &Args, target: &SitePeer, done: &Replicated, verdict: Verdict) 
         Verdict::Copying { versions, .. } => {
             (State::Held, exit::DEGRADED, format!("{versions} versions are still waiting to replicate"))
         }
-        Verdict::Blocked(why) | Verdict::Parked(why) => held(why),
+        Verdict::Blocked(why) => held(why),
+        Verdict::Parked(why) => (State::Held, exit::DEGRADED, why),
         Verdict::NeedsAction(why) => held(Remedy::ManualAction(why).into()),
         Verdict::Replicated => {
             let message = match target.direction {

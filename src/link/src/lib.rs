@@ -86,7 +86,7 @@ pub type PushId = u64;
 pub struct RetryRequest {
     pub key: Option<String>,
     pub version_id: Option<VersionId>,
-    /// Whether to retry only parked versions, which are never retried automatically.
+    /// Whether to retry only parked versions.
     pub parked_only: bool,
 }
 
@@ -283,7 +283,7 @@ pub struct Row {
     pub bytes: u64,
     /// The number of failed attempts to replicate the version.
     pub attempts: u32,
-    /// When the next attempt is due. It is ignored while the version is parked.
+    /// When the next attempt is due. It is ignored while the version is parked, unless it blocks an ordered link.
     pub next_attempt: Millis,
     pub last_error: String,
     /// The reason code of the last error.

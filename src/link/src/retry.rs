@@ -43,6 +43,8 @@ pub(super) struct Entry {
     /// Refusals in a row. A restart resets the count, which parks a version later, never sooner.
     refusals: u32,
     is_in_flight: bool,
+    /// Whether the version gets one more attempt although it is parked.
+    is_probed: bool,
 }
 
 /// A link's retry queue, with one row for each failed version.
@@ -64,7 +66,7 @@ impl Rows {
     pub(super) fn load(rows: Vec<Row>, place: u64, by_arrival: bool) -> Self {
         let mut loaded = Rows { by_arrival, ..Rows::default() };
         for row in rows {
-            loaded.put(Entry { row, place, refusals: 0, is_in_flight: false });
+            loaded.put(Entry { row, place, refusals: 0, is_in_flight: false, is_probed: false });
         }
         loaded
     }
@@ -131,6 +133,14 @@ impl Rows {
         }
     }
 
+    /// Schedules one attempt for a version that is parked for lack of a grant. It stays parked if it is refused again.
+    pub(super) fn probe_grant(&mut self, id: &RowId, at: Millis) {
+        let awaits_grant = |e: &Entry| e.row.state == RowState::Parked && e.row.reason == Reason::Grant;
+        if self.rows.get(id).is_some_and(|e| awaits_grant(e) && !e.is_probed) {
+            self.alter(id, |e| (e.is_probed, e.row.next_attempt) = (true, at));
+        }
+    }
+
     pub(super) fn retry_all_by(&mut self, latest: Millis) {
         let too_late: Vec<RowId> =
             self.due.iter().rev().take_while(|(at, _)| *at > latest).map(|(_, id)| id.clone()).collect();
@@ -153,6 +163,7 @@ impl Rows {
         self.touched.insert(id.clone());
         self.alter(id, |e| {
             e.is_in_flight = false;
+            e.is_probed = false;
             e.row.attempts = e.row.attempts.saturating_add(1);
             let pause = backoff_ms(id.1, e.row.attempts, seed);
             let (why, pause) = match failure {
@@ -193,7 +204,7 @@ impl Rows {
             floor,
             traceparent,
         };
-        self.put(Entry { row, place, refusals: 0, is_in_flight: false });
+        self.put(Entry { row, place, refusals: 0, is_in_flight: false, is_probed: false });
     }
 
     /// Merges another failed change into a version's existing retry row, keeping the older commit time and the newer traceparent.
@@ -287,7 +298,8 @@ impl Rows {
             RowState::Parked => *self.parked.entry(entry.row.reason).or_default() += 1,
             RowState::Pending => self.clock_ahead += u64::from(entry.row.reason == Reason::ClockAhead),
         }
-        if entry.row.state == RowState::Pending && !entry.is_in_flight && !self.by_arrival {
+        let is_scheduled = entry.row.state == RowState::Pending || entry.is_probed;
+        if is_scheduled && !entry.is_in_flight && !self.by_arrival {
             self.due.insert((entry.row.next_attempt, id.clone()));
         }
         let key = id.0.clone();

@@ -186,7 +186,11 @@ impl Sequence {
             && self.get(blocker).stage == Stage::Failed
         {
             let id = self.get(blocker).item.row_id();
-            self.failures.retry_by(&id, now.saturating_add(BLOCKER_PAUSE_MAX_MS));
+            let latest = now.saturating_add(BLOCKER_PAUSE_MAX_MS);
+            self.failures.retry_by(&id, latest);
+
+            // A peer does not announce that it has corrected its grant.
+            self.failures.probe_grant(&id, latest);
         }
 
         for id in self.failures.due(now, usize::MAX) {

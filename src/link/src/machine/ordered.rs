@@ -179,6 +179,10 @@ impl Machine {
         let has_blocker_recovered =
             self.sequence.blocker() == Some(number) && self.sequence.failures.get(&id).is_some();
         if has_blocker_recovered {
+            if self.wait_of(self.sequence.get(number)) == Wait::Parked {
+                let parked = RetryRequest { parked_only: true, ..RetryRequest::default() };
+                self.sequence.failures.release(self.seen_at, &parked);
+            }
             self.sequence.failures.retry_all_by(self.seen_at);
         }
 

@@ -146,6 +146,24 @@ fn a_parked_version_blocks_for_days_until_it_is_skipped() {
 }
 
 #[test]
+fn a_corrected_grant_resumes_a_parked_link_within_seconds() {
+    let mut link = staging(settings());
+    let mut actions = link.step(10, changed(1..=3));
+    for now in (1..=20).map(|round| round * 10_000) {
+        for id in pushes(&actions) {
+            link.step(now - 1, refused(id));
+        }
+        actions = link.step(now, Event::Tick);
+    }
+    let probes = pushes(&actions);
+    assert_eq!((probes.len(), link.shown(200_000).parked_versions), (1, 3));
+
+    assert!(link.step(200_001, refused(probes[0])).contains(&Action::WakeAt(205_001)));
+    assert_eq!(acknowledge(&mut link, 205_001, Event::Tick, None), [0, 1, 2]);
+    assert_eq!(link.shown(205_001).parked_versions, 0);
+}
+
+#[test]
 fn a_delete_that_the_grant_refuses_does_not_hold_back_later_changes() {
     let mut link = staging(settings());
     let sent = pushes(&link.step(10, changed(1..=2)));

@@ -116,8 +116,9 @@ impl ReadBack {
                 LinkState::Blocked(Remedy::Waiting(why)) => return Verdict::Blocked(located(why)),
                 LinkState::Blocked(Remedy::ManualAction(why)) => return Verdict::NeedsAction(located(why)),
                 LinkState::Parked => {
-                    return Verdict::Parked(format!(
-                        "{at}some versions were refused and are parked; list them with `isthmus rule backlog --parked`"
+                    return Verdict::Parked(located(
+                        "some versions were refused and are parked; to list them, run: isthmus rule backlog --parked; \
+                         once the cause is fixed, run: isthmus rule retry --all",
                     ));
                 }
             };
@@ -277,5 +278,14 @@ mod tests {
         let verdict = |here, there| read(here, Remote::Shared(Box::new(there))).verdict(&both_ways(), SINCE);
         assert_eq!(verdict(held.clone(), complete()), Verdict::NeedsAction(suspended.into()));
         assert_eq!(verdict(complete(), held), Verdict::NeedsAction(format!("at ams, {suspended}")));
+    }
+
+    #[test]
+    fn the_commands_for_parked_versions_name_the_sender() {
+        let mut parked = complete();
+        parked.rules[0].link = LinkState::Parked;
+        let verdict = read(complete(), Remote::Shared(Box::new(parked))).verdict(&both_ways(), SINCE);
+        let Verdict::Parked(why) = verdict else { panic!("{verdict:?}") };
+        assert_eq!(why.matches("run at ams: isthmus rule ").count(), 2, "{why}");
     }
 }
