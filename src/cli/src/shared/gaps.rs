@@ -3,7 +3,7 @@ use super::client::{api, call};
 use super::socket::Error;
 use super::{long_list, output};
 use crate::RequestArgs;
-use isthmus_admin::setup::failover::readiness::{self, Gap, GapKind, Readiness};
+use isthmus_admin::setup::failover::readiness::{self, ALLOW_STATEMENTS, Gap, GapKind, Readiness};
 use isthmus_admin::setup::replication::verdict::Difference;
 use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_support::exit;
@@ -31,6 +31,12 @@ pub(crate) fn describe(gap: &Gap, peer: &str) -> String {
     let what = if gap.bucket.is_some() { format!("{name} of bucket {bucket}") } else { format!("{} {name}", gap.kind) };
     if kind == Some(GapKind::Restriction) {
         return describe_restriction(&what, gap.state, peer);
+    }
+    if kind == Some(GapKind::BucketSetting) && name == ALLOW_STATEMENTS {
+        let differ = if gap.state == Difference::Different { "may differ" } else { "differ" };
+        return format!(
+            "{what} {differ} at {peer}, which enforces the same Deny statements; set the Allow statements at each site"
+        );
     }
     let state = match (gap.state, kind) {
         (Difference::Missing, _) => "is missing",
@@ -138,6 +144,9 @@ fn judge(peer: &str, readiness: Readiness, member: Option<&MemberReport>, accoun
         Some(GapKind::Bucket | GapKind::Restriction) => true,
         Some(GapKind::BucketSetting) if LOCAL_SETTINGS.contains(&gap.name.as_str()) => agreed.is_none(),
         Some(GapKind::BucketSetting) if gap.bucket.as_ref().is_some_and(|bucket| of_teams.contains(bucket)) => true,
+        Some(GapKind::BucketSetting) if gap.name == ALLOW_STATEMENTS && gap.state == Difference::Different => {
+            agreed.is_some_and(|it| it.settings)
+        }
         // Transitions are each site's own, and the members compare the expiry rules themselves.
         Some(GapKind::BucketSetting) => agreed.is_none_or(|it| it.settings && gap.name != "lifecycle"),
         Some(GapKind::User | GapKind::Group | GapKind::Policy | GapKind::AccessKey) => {
@@ -161,4 +170,19 @@ fn judge(peer: &str, readiness: Readiness, member: Option<&MemberReport>, accoun
         Some(member) => found.unknown.extend(member.conditions().into_iter().map(|it| it.message)),
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denial_that_the_peer_enforces_is_no_difference_and_is_not_to_be_copied() {
+        let (kind, name) = (GapKind::BucketSetting.into(), ALLOW_STATEMENTS.into());
+        let gap = Gap { kind, name, bucket: Some("photos".into()), state: Difference::Different };
+        assert!(!describe(&gap, "ams").contains("--copy-settings"));
+
+        let found = judge("ams", Readiness { gaps: vec![gap], ..Readiness::default() }, None, &AccountList::default());
+        assert_eq!((found.differences.len(), found.local.len()), (0, 1));
+    }
 }

@@ -40,6 +40,10 @@ pub struct Readiness {
     pub unknown: Vec<String>,
 }
 
+/// The name of the gap between two policies whose `Deny` statements are in force at both sites. A peer reveals only a
+/// digest of its whole policy, so [`Difference::Different`] means that the other statements may differ.
+pub const ALLOW_STATEMENTS: &str = "Allow statements";
+
 /// A bucket, setting, user or key of this site that is missing or different at the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Gap {
@@ -281,7 +285,12 @@ fn with_restrictions(mut gaps: Vec<Gap>, bucket: &str, standings: &[(Kind, Stand
                 let (name, bucket) = (kind.name().into(), Some(bucket.into()));
                 gaps.push(Gap { kind: GapKind::Restriction.into(), name, bucket, state });
             }
-            Standing::Equal { .. } | Standing::Unknown => {}
+            Standing::Received if matches!(kind, Kind::Deny) => {
+                for gap in gaps.iter_mut().filter(|gap| gap.name == kind.setting()) {
+                    gap.name = ALLOW_STATEMENTS.into();
+                }
+            }
+            Standing::Equal { .. } | Standing::Received | Standing::Unknown => {}
         }
     }
     gaps

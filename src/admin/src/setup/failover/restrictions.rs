@@ -11,6 +11,9 @@ pub(super) enum Standing {
     Equal {
         is_whole_setting: bool,
     },
+    /// Both sites enforce the same, but not all as their own, and a setting has other parts too. A copy of the setting
+    /// would turn a received restriction into one that outlives its removal.
+    Received,
     Differs(Difference),
     /// A store of an earlier release has another setting, and does not say what that restricts.
     Unknown,
@@ -25,8 +28,10 @@ pub(super) fn compare(kind: Kind, here: &BucketSettings, there: &BucketSettings)
     let (own, theirs) = (summary(here, kind), summary(there, kind));
     if let Some((own, theirs)) = own.as_ref().zip(theirs.as_ref()) {
         let [ours, others] = [own, theirs].map(|it| BTreeSet::from_iter(it.own.union(&it.received)));
+        let is_whole_setting = !own.has_local_parts && !theirs.has_local_parts;
         return match (ours.is_subset(&others), others.is_subset(&ours)) {
-            (true, true) => Standing::Equal { is_whole_setting: !own.has_local_parts && !theirs.has_local_parts },
+            (true, true) if !is_whole_setting && own.own != theirs.own => Standing::Received,
+            (true, true) => Standing::Equal { is_whole_setting },
             (true, false) => Standing::Differs(Difference::OnlyAtPeer),
             (false, true) => Standing::Differs(Difference::Missing),
             (false, false) => Standing::Differs(Difference::Different),
@@ -89,5 +94,13 @@ mod tests {
         ] {
             assert_eq!(compare(Kind::Deny, &here, &there), expected, "{here:?} {there:?}");
         }
+    }
+
+    #[test]
+    fn a_received_denial_is_recognized_beside_allow_statements() {
+        let mut here = bucket(&["a"], &[]);
+        here.restrictions.as_mut().unwrap().get_mut("policy").unwrap().has_local_parts = true;
+        assert_eq!(compare(Kind::Deny, &here, &bucket(&[], &["a"])), Standing::Received);
+        assert_eq!(compare(Kind::Deny, &here, &bucket(&["a"], &[])), Standing::Equal { is_whole_setting: false });
     }
 }
