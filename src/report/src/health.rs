@@ -255,9 +255,9 @@ fn add_links(all: &mut Findings, report: &SiteReport) {
     add(Code::Late, "", "exceed their lag objective: isthmus rule lag");
     add(Code::LagUnknown, "the lag of ", "is unknown: see the WHY column, and try again in a few seconds");
 
-    let parked = links.iter().map(|l| l.parked_versions as usize).sum();
+    let parked: usize = links.iter().map(|l| l.parked_versions as usize).sum();
     let remedy = "see isthmus rule backlog --parked, fix the cause, then run isthmus rule retry --all";
-    all.add(Code::VersionsParked, parked, format!("{parked} versions parked: {remedy}"));
+    all.add(Code::VersionsParked, parked, format!("{} parked: {remedy}", count(parked, "version")));
 
     let ahead = links.iter().map(|l| l.clock_ahead_versions as usize).sum();
     let message = format!("{ahead} versions are waiting because their timestamps are ahead of a peer's clock");

@@ -157,6 +157,7 @@ fn format_link(report: &VerifyReport, link: &LinkVerify) -> String {
             format!("{verdict}  {place}: {}.{next}\n{cost}\n", versions(link.differences()))
         }
     };
+    let headline = out.clone();
     if link.contents > 0 {
         let objects = output::count(link.contents, "object");
         out += &format!("The data of {objects} ({}) was read and compared.\n", output::bytes(link.content_bytes));
@@ -164,9 +165,10 @@ fn format_link(report: &VerifyReport, link: &LinkVerify) -> String {
     match link.excluded {
         Some(0) => {}
         Some(count) => {
-            let (versions, them) = if count == 1 { ("version differs", "it") } else { ("versions differ", "them") };
+            let versions = if count == 1 { "version differs" } else { "versions differ" };
             out += &format!(
-                "{count} {versions} because the rule excludes {them}: see filter and replicate in rule {}.\n",
+                "{count} {versions} because of filter or replicate in rule {}, or because of permanent deletes from \
+                 before it began to send them.\n",
                 report.rule
             );
         }
@@ -187,7 +189,8 @@ fn format_link(report: &VerifyReport, link: &LinkVerify) -> String {
         );
     }
     for sample in &link.samples {
-        let reason = sample.reason.as_ref().map_or(String::new(), |reason| format!("  {reason}"));
+        let untold = sample.reason.as_deref().filter(|reason| !headline.contains(*reason));
+        let reason = untold.map_or(String::new(), |reason| format!("  {reason}"));
         let kind = match DifferenceKind::parse(&sample.kind) {
             Some(DifferenceKind::MissingAtPeer) => "missing at peer",
             Some(DifferenceKind::MissingHere) => "missing here",
@@ -224,5 +227,17 @@ mod tests {
     fn the_verdict_comes_first_and_says_what_to_do() {
         assert!(text(&report(&["different"])).starts_with("DIFFERENT  "));
         assert!(text(&report(&["different"])).contains("isthmus rule verify r --repair"));
+    }
+
+    #[test]
+    fn an_earlier_delete_has_its_remedy_once() {
+        let (kind, reason) = (DifferenceKind::Withheld.into(), Some("run: the remedy".into()));
+        let mut found = report(&["different"]);
+        found.links[0].samples.push(isthmus_report::Sample { kind, reason, ..Default::default() });
+        found.links[0].excluded = Some(1);
+
+        let said = text(&found);
+        assert_eq!(said.matches("the remedy").count(), 1, "{said}");
+        assert!(said.contains("permanent deletes from before"), "{said}");
     }
 }

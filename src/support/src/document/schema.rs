@@ -45,7 +45,7 @@ fn walk(schema: &Json, node: &Node, path: &str, out: &mut Vec<Finding>) {
     if let Some(words) = schema["enum"].as_array()
         && !words.contains(&node.to_json())
     {
-        let words: Vec<String> = words.iter().filter(|w| !w.is_null()).map(plain).collect();
+        let words = Vec::from_iter(offered(words).map(plain));
         return say(format!("is `{}`, must be one of {}", plain(&node.to_json()), words.join(", ")));
     }
     match &node.value {
@@ -59,6 +59,14 @@ fn walk(schema: &Json, node: &Node, path: &str, out: &mut Vec<Finding>) {
         Value::Map(_) => check_map(schema, node, path, out),
         Value::Null | Value::Bool(_) => {}
     }
+}
+
+/// Returns the values of an enum that a message suggests. The ordering `None` is left out, because it is an earlier spelling
+/// that does not turn a rule's order off.
+fn offered(words: &[Json]) -> impl Iterator<Item = &Json> {
+    let is_ordering = words.iter().any(|word| word.as_str() == Some("PerKey"));
+    let is_outdated = move |word: &Json| is_ordering && word.as_str() == Some("None");
+    words.iter().filter(move |word| !word.is_null() && !is_outdated(word))
 }
 
 fn plain(value: &Json) -> String {
@@ -89,7 +97,8 @@ fn wrong_type(schema: &Json, value: &Value) -> Option<String> {
     if wanted.is_empty() || wanted.iter().any(fits) {
         return None;
     }
-    let words = Vec::from_iter(schema["enum"].as_array().into_iter().flatten().filter_map(Json::as_str));
+    let words =
+        Vec::from_iter(schema["enum"].as_array().into_iter().flat_map(|all| offered(all)).filter_map(Json::as_str));
     if !words.is_empty() {
         return Some(format!("text ({})", words.join(" or ")));
     }
@@ -136,7 +145,7 @@ const PATTERN_HINTS: [(&str, &str); 18] = [
     ("^([0-9]{1,5}(h|m|s|ms)){1,4}$", "a duration such as 30s, 15m or 1h30m"),
     ("^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$", "a quantity such as 100Mi (quote it if it has no unit)"),
     ("^[1-9][0-9]{0,4}d$", "a number of days such as 30d"),
-    ("^([1-9][0-9]{0,4}d|inherit)$", "a number of days such as 30d, or inherit"),
+    ("^([1-9][0-9]{0,4}d|inherit)$", "a number of days such as 30d; for the default, leave the field out"),
     ("^([1-9][0-9]{0,4}d|none)$", "a number of days such as 30d, or none"),
     ("^[!-~]+$", "printable ASCII without spaces"),
     ("^[a-z0-9][a-z0-9.-]*[a-z0-9]$", "a bucket name: lower-case letters, digits, dots and hyphens"),
@@ -292,5 +301,14 @@ mod tests {
         let expected = ["is `15 minutes`; expected a duration such as 30s, 15m or 1h30m"];
         assert_eq!(message(PATTERN_HINTS[0].0, "15 minutes"), expected);
         assert_eq!(message("^x$", "y"), ["is `y`, must match ^x$"]);
+    }
+
+    #[test]
+    fn earlier_spellings_are_not_suggested() {
+        let ordering = json!({"type": "string", "enum": ["None", "CommitOrder", "PerKey"]});
+        let schema = json!({"type": "object", "properties": {"ordering": ordering}});
+        let node = &super::super::parse("ordering: none\n").unwrap()[0];
+        assert_eq!(check(&schema, node, "")[0].message, "is `none`, must be one of CommitOrder, PerKey");
+        assert!(!check_text(&json!({"pattern": "^([1-9][0-9]{0,4}d|inherit)$"}), "auto")[0].contains("inherit"));
     }
 }
