@@ -6,6 +6,7 @@ use isthmus_support::words::{count, shell_word, some_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use storage_model::version::Origin;
 
 /// The progress or result of comparing the current objects of all buckets with one peer, or of restoring from it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -147,7 +148,8 @@ impl<'a> Names<'a> {
 
     /// Explains a difference. The text names the key only if it `may_name_key`.
     fn explain(self, first: &Mismatch, objects: u64, may_name_key: bool) -> String {
-        let [Place { site, .. }, Place { site: other, bucket, run }] = self.places(first.side);
+        let [lacking, Place { site: other, bucket, run }] = self.places(first.side);
+        let site = lacking.site;
         let (rule, restore) = (shell_word(first.rule.as_deref().unwrap_or_default()), self.fetch_command(first.side));
         let repair = format!("{run} rule verify {rule} --repair");
         let resend = || {
@@ -167,6 +169,13 @@ impl<'a> Names<'a> {
             Cause::Revived if first.rule.is_some() => format!("{site} has missed a delete; {repair}"),
             Cause::Revived => format!("{site} has missed a delete; {restore}"),
             Cause::TooOld => format!("rule {rule} skips existing objects; {repair} --existing"),
+            // A site that only receives does not hand out what it wrote itself, so `peer restore` would fetch nothing.
+            Cause::OneWay if first.version.origin == Origin::new(other) => format!(
+                "{other} has changes of its own that no rule sends to {site}; to repeat a restore that made them, \
+                 {} bucket restore {} --from {other}, and then the same with --to TIME --yes, using that restore's time; \
+                 write any other change again at {site}",
+                lacking.run, lacking.bucket
+            ),
             Cause::OneWay => {
                 format!("{other} has changes that no rule sends to {site}; to copy its objects, {restore}")
             }
@@ -259,5 +268,24 @@ impl Tally {
             let reason = Some(sum + &names.explain(first, *objects, true));
             link.samples.push(Sample { kind: kind.into(), key, version_id, reason });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use storage_model::version::{Hlc, Order, VersionId};
+
+    #[test]
+    fn a_restore_at_an_archive_is_repeated_and_not_fetched() {
+        let explain = |writer: &str| {
+            let version = Order { hlc: Hlc::from_millis(1), origin: Origin::new(writer), version_id: VersionId::NULL };
+            let first =
+                Mismatch { key: "k".into(), side: Side::Here, cause: Cause::OneWay, version, rule: None, hiding: None };
+            Names { site: "fra", peer: "ams", bucket: "arch", peer_bucket: "copy" }.explain(&first, 1, true)
+        };
+
+        assert!(explain("ams").contains("run: isthmus bucket restore arch --from ams,"));
+        assert!(explain("waw").ends_with("run: isthmus peer restore ams --bucket arch"));
     }
 }

@@ -49,12 +49,15 @@ pub(crate) async fn run(args: &Args) -> Result<u8, Error> {
     let is_new = |outlook, at| outlook == Outlook::Pending && at >= report.began_at;
     let lacking =
         report.describe(|it| !it.is_at_peer && !it.outlook.is_of_delete() && !is_new(it.outlook, it.oldest_at));
+    // A difference names its own remedy, which need not be this command.
+    let is_unfinished = report.unchecked().is_some() || missing.is_some();
+    let next = if is_unfinished { " Repeat the command to continue." } else { "" };
     let problem = report.unchecked().or(missing).or(lacking);
     let verdict = if problem.is_some() { "PARTIAL" } else { "RESTORED" };
     if request.output.is_data() {
         output::data(request.output, &Printed { verdict, report: &report });
     } else if let Some(problem) = &problem {
-        say!("{verdict}  {problem}\n{}. Repeat the command to continue.", totals(&report));
+        say!("{verdict}  {problem}\n{}.{next}", totals(&report));
         print_details(&report);
     } else {
         say!("{verdict}  {} from {peer}: {}", count(report.buckets, "bucket"), totals(&report));
