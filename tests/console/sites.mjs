@@ -162,8 +162,11 @@ await run({
     for (const visitor of [fra, ams]) {
       await visitor.go("/sites");
       await visitor.click("Set up");
-      await visitor.follow("Replicate");
     }
+    // Only fra has a history window, so only it has notes on what that expires.
+    await fra.click("Replicate");
+    await fra.follow("Done");
+    await ams.follow("Replicate");
     await until("the replica", async () => (await ams.read(bucket, "later")) === "later");
   },
 

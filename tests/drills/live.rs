@@ -217,11 +217,13 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
         ended(fra, &[&["run", "ams"], &of("orders-b")[..]].concat()).await.1.contains("is suspended by isthmus")
     })
     .await;
-    // The peer checks the link that leads back.
-    harness::ended(&ams.cli(&["rule", "suspend", "orders-a"]).await, 0);
+    // The peer checks its own grant.
+    ams.stop().await;
+    ams.edit("rules/peer-fra.yaml", "origins:", "prefix: public/, origins:");
+    ams.start().await;
     until_within("the peer refuses", TIMEOUT, async || {
         let (code, text) = ended(fra, &[&["run", "ams", "--duration", "1s"], &of("orders-a")[..]].concat()).await;
-        code == 1 && text.contains("prepare: the peer rejected the request") && text.contains("is suspended by isthmus")
+        code == 1 && text.contains("prepare: the peer rejected the request") && text.contains("only under prefix")
     })
     .await;
     for site in [fra, ams] {
