@@ -109,8 +109,10 @@ async fn a_peers_shorter_length_destroys_nothing_early_unless_this_site_sets_it_
         exchange(&fra, &ams).await;
         configure(&ams, everything(), own_days).await;
         assert_eq!(days(&ams).await, (Some(1), Some(1)));
+        // A scan first notices the new length, and applies it only later.
+        restorable_after(&ams, 0).await;
         assert_eq!(restorable_after(&ams, 2).await, restorable);
-        assert_eq!(restorable_after(&ams, 13).await, restorable);
+        assert_eq!(restorable_after(&ams, 12).await, restorable);
         assert_eq!(restorable_after(&ams, 5).await, 1);
     }
 }
