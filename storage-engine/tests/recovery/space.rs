@@ -8,9 +8,10 @@ async fn free_old(rig: &Rig, before_millis: u64, dry_run: bool) -> (u64, u64, u6
     (freed.amount.versions, freed.locked, freed.waiting)
 }
 
-/// Gives the bucket a recovery window, and a history window of the length that was chosen.
+/// Gives the bucket automatic versioning, a recovery window, and a history window of the length that was chosen.
 async fn set_windows(rig: &Rig, chosen_days: Option<u32>, is_of_team: bool) {
-    let held = rig.objects.buckets.stored_bucket(VERSIONED).await.unwrap();
+    let mut held = rig.objects.buckets.stored_bucket(VERSIONED).await.unwrap();
+    held.bucket.is_versioning_requested = false;
     let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
     sharing.team = is_of_team.then(Default::default);
     sharing.set_recovery(Some(DAYS), rig.objects.clock.present());
