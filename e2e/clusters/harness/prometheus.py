@@ -70,6 +70,9 @@ class Prometheus:
                 response = json.load(connection.getresponse())
         except (OSError, http.client.HTTPException) as error:
             raise Failure(f"cannot reach Prometheus: {error}") from error
+        except json.JSONDecodeError as error:
+            # While it starts, Prometheus answers with plain text.
+            raise Failure(f"Prometheus is not ready: {error.doc}") from error
         expect(response["status"] == "success", f"Prometheus rejected {parameters}: {response}")
         return dict(response["data"])
 

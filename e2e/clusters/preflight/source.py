@@ -10,8 +10,8 @@ from typing import Any
 ROOT = Path(__file__).parents[1]
 
 
-# Stands for a value that only a running scenario has, such as the name of a site or a token.
-UNKNOWN = "x"
+# Stands for a value that only a running scenario has, such as the name of a site or a bucket, or a token.
+UNKNOWN = "xyz"
 
 
 @dataclass(frozen=True)
