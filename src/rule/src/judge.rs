@@ -194,11 +194,23 @@ fn document_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<&'static J
         return Err(("apiVersion", format!("must be {API_VERSION}")));
     }
     static SCHEMAS: OnceLock<BTreeMap<&'static str, Json>> = OnceLock::new();
-    let schema = |kind| Some((kind, wrap_spec(spec_schema(kind)?)));
+    let schema = |kind| Some((kind, wrap_spec(&with_outdated_values(spec_schema(kind)?.clone()))));
     let schemas =
         SCHEMAS.get_or_init(|| declared_kinds().chain(REQUEST_KINDS).chain(CLAIM_KINDS).filter_map(schema).collect());
     let known = schemas.get(kind).filter(|_| kinds.contains(&kind));
     known.ok_or_else(|| ("kind", format!("unknown kind `{kind}`; expected one of {}", kinds.join(", "))))
+}
+
+/// Keeps messages from suggesting the ordering `None`, which does not turn a rule's order off. The CRDs cannot have this mark,
+/// because an API server refuses unknown keywords.
+fn with_outdated_values(mut parent: Json) -> Json {
+    for (name, field) in parent.get_mut("properties").and_then(Json::as_object_mut).into_iter().flatten() {
+        *field = with_outdated_values(field.take());
+        if name == "ordering" {
+            field[schema::OUTDATED] = serde_json::json!(["None"]);
+        }
+    }
+    parent
 }
 
 /// Wraps the schema of a spec into that of a whole document.
@@ -214,4 +226,22 @@ fn wrap_spec(spec: &Json) -> Json {
             "namespace": {"type": "string", "maxLength": 63, "pattern": "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"},
             "labels": texts, "annotations": texts, "uid": text, "resourceVersion": text, "generation": any,
             "creationTimestamp": any, "managedFields": any, "finalizers": any, "ownerReferences": any}}}})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_ordering_none_is_not_suggested() {
+        for (kind, spec) in [
+            ("ReplicationRule", json!({"ordering": "none"})),
+            ("SiteReplication", json!({"template": {"ordering": "none"}})),
+        ] {
+            let manifest = json!({"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": "a"}, "spec": spec});
+            let message = judge_manifest(&manifest).map(drop).unwrap_err().to_string();
+            assert!(message.contains("must be one of CommitOrder, PerKey"), "{message}");
+        }
+    }
 }

@@ -8,6 +8,9 @@ use regex::Regex;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The keyword that lists the values of an enum that are accepted, but that no message suggests.
+pub const OUTDATED: &str = "x-outdated";
+
 /// One violation of the schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
@@ -45,7 +48,7 @@ fn walk(schema: &Json, node: &Node, path: &str, out: &mut Vec<Finding>) {
     if let Some(words) = schema["enum"].as_array()
         && !words.contains(&node.to_json())
     {
-        let words = Vec::from_iter(offered(words).map(plain));
+        let words = Vec::from_iter(offered(schema).map(plain));
         return say(format!("is `{}`, must be one of {}", plain(&node.to_json()), words.join(", ")));
     }
     match &node.value {
@@ -61,12 +64,10 @@ fn walk(schema: &Json, node: &Node, path: &str, out: &mut Vec<Finding>) {
     }
 }
 
-/// Returns the values of an enum that a message suggests. The ordering `None` is left out, because it is an earlier spelling
-/// that does not turn a rule's order off.
-fn offered(words: &[Json]) -> impl Iterator<Item = &Json> {
-    let is_ordering = words.iter().any(|word| word.as_str() == Some("PerKey"));
-    let is_outdated = move |word: &Json| is_ordering && word.as_str() == Some("None");
-    words.iter().filter(move |word| !word.is_null() && !is_outdated(word))
+/// Returns the values of an enum that a message suggests.
+fn offered(schema: &Json) -> impl Iterator<Item = &Json> {
+    let is_outdated = move |word: &Json| schema[OUTDATED].as_array().is_some_and(|all| all.contains(word));
+    schema["enum"].as_array().into_iter().flatten().filter(move |word| !word.is_null() && !is_outdated(word))
 }
 
 fn plain(value: &Json) -> String {
@@ -97,8 +98,7 @@ fn wrong_type(schema: &Json, value: &Value) -> Option<String> {
     if wanted.is_empty() || wanted.iter().any(fits) {
         return None;
     }
-    let words =
-        Vec::from_iter(schema["enum"].as_array().into_iter().flat_map(|all| offered(all)).filter_map(Json::as_str));
+    let words = Vec::from_iter(offered(schema).filter_map(Json::as_str));
     if !words.is_empty() {
         return Some(format!("text ({})", words.join(" or ")));
     }
@@ -305,10 +305,11 @@ mod tests {
 
     #[test]
     fn earlier_spellings_are_not_suggested() {
-        let ordering = json!({"type": "string", "enum": ["None", "CommitOrder", "PerKey"]});
-        let schema = json!({"type": "object", "properties": {"ordering": ordering}});
-        let node = &super::super::parse("ordering: none\n").unwrap()[0];
-        assert_eq!(check(&schema, node, "")[0].message, "is `none`, must be one of CommitOrder, PerKey");
+        let mode = json!({"type": "string", "enum": ["Old", "A", "B"], OUTDATED: ["Old"]});
+        let schema = json!({"type": "object", "properties": {"mode": mode}});
+        let findings = |text: &str| check(&schema, &super::super::parse(text).unwrap()[0], "");
+        assert_eq!(findings("mode: C\n")[0].message, "is `C`, must be one of A, B");
+        assert!(findings("mode: Old\n").is_empty());
         assert!(!check_text(&json!({"pattern": "^([1-9][0-9]{0,4}d|inherit)$"}), "auto")[0].contains("inherit"));
     }
 }
