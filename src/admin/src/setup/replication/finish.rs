@@ -12,6 +12,8 @@ use storage_core::shared_buckets::{DEFAULT_DAYS, Request, Response};
 pub(in crate::setup) const HISTORY_FIELD: &str = "history_days";
 /// The field of an offer that has the recovery window in days.
 pub(in crate::setup) const RECOVERY_WINDOW_FIELD: &str = "recovery_days";
+/// How a store of release 0.4.0 refuses [`Request::ClearLengths`]. Its error has no code that tells this from other causes.
+const UNKNOWN_TO_STORE: &str = "unknown variant `clear_lengths`";
 
 /// What is left to say about a bucket once its peers are set up.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -61,11 +63,12 @@ impl Replication<'_> {
         Ok(Box::pin(self.local.site_replication().replicate_site(&request)).await?.files)
     }
 
-    /// Ends the lengths that a bucket's window has from peers. A store that does not know the request has none.
+    /// Ends the lengths that a bucket's window has from peers. A store of release 0.4.0 has none, and cannot decode the request.
     pub(in crate::setup) async fn clear_lengths(self, bucket: &str) -> Result<(), Error> {
         let Some(store) = &self.local.provisioning else { return Ok(()) };
         match store.share_buckets(Request::ClearLengths { bucket: bucket.into() }).await {
-            Ok(_) | Err(isthmus_backend::Error::Invalid(_)) => Ok(()),
+            Ok(_) => Ok(()),
+            Err(isthmus_backend::Error::Invalid(why)) if why.contains(UNKNOWN_TO_STORE) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
