@@ -155,13 +155,21 @@ async fn facts(bucket: &Bucket) -> anyhow::Result<Json> {
     Ok(serde_json::from_slice::<Json>(&body)?["bucket"].clone())
 }
 
-/// Names the restrictions of other sites that a change of the bucket's own setting leaves in force, as far as the store says.
+/// Names the restrictions of other sites that a change of the bucket's own setting does not end, or says that they are unknown.
 pub(super) async fn warn_of_restrictions(bucket: &Bucket, kind: Kind) {
-    let facts = facts(bucket).await.unwrap_or_default();
-    let of_kind = facts["restrictions"].as_array().into_iter().flatten().filter(|it| it["kind"] == json!(kind));
-    for summary in of_kind.filter_map(|it| it["summary"].as_str()) {
-        eprintln!("WARNING  the {} still apply; change them at that site", printable(summary));
+    for warning in restriction_warnings(facts(bucket).await, kind) {
+        eprintln!("WARNING  {}", printable(&warning));
     }
+}
+
+fn restriction_warnings(facts: anyhow::Result<Json>, kind: Kind) -> Vec<String> {
+    let unlisted = "the store does not list them, or the caller lacks s3:GetBucketPolicy";
+    let all = match facts.and_then(|facts| facts["restrictions"].as_array().cloned().context(unlisted)) {
+        Ok(all) => all,
+        Err(error) => return vec![format!("cannot tell whether {} from other sites apply: {error:#}", kind.name())],
+    };
+    let summaries = all.iter().filter(|it| it["kind"] == json!(kind)).filter_map(|it| it["summary"].as_str());
+    summaries.map(|summary| format!("the {summary} still apply; change them at that site")).collect()
 }
 
 /// Returns what those facts say about the bucket's windows: `history_days`, `history_source` and `recovery_source`.
@@ -249,4 +257,17 @@ pub(super) async fn show(bucket: &Bucket) -> Result<u8, Error> {
         }
     }
     Ok(exit::OK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restrictions_that_cannot_be_read_are_not_taken_for_none() {
+        assert!(restriction_warnings(Ok(json!({"restrictions": []})), Kind::Deny).is_empty());
+        for facts in [Ok(Json::Null), Err(anyhow::anyhow!("timed out"))] {
+            assert!(restriction_warnings(facts, Kind::Deny)[0].starts_with("cannot tell whether Deny statements"));
+        }
+    }
 }
