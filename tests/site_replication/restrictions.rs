@@ -171,6 +171,24 @@ async fn a_relay_passes_restrictions_on_and_they_outlive_their_site_until_an_adm
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn allow_statements_beside_a_received_denial_count_until_they_are_equal() {
+    let sites = Sites::start(2).await;
+    let [fra, ams] = sites.first();
+    fra.create_bucket("media").await;
+    fra.run("replicate media --with ams", 0).await;
+    let allow = |keys: &str| statement("Allow", "s3:GetObject", &format!("media/{keys}"));
+
+    assert!(set_policy(fra, "media", &[statement("Deny", "s3:GetObject", "media/hr/*"), allow("films/*")]).await);
+    assert!(set_policy(ams, "media", &[allow("*")]).await);
+    fra.until_prints("peer verify ams", &["DIFFERENT", "GAP  Allow statements of bucket media differ"]).await;
+
+    assert!(set_policy(ams, "media", &[allow("films/*")]).await);
+    let verdict = fra.until_prints("peer verify ams", &["bucket settings and accounts that it should get"]).await;
+    assert!(!verdict.contains("of bucket media"), "{verdict}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_copied_policy_does_not_return_to_restrict_its_source() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();

@@ -33,9 +33,8 @@ pub(crate) fn describe(gap: &Gap, peer: &str) -> String {
         return describe_restriction(&what, gap.state, peer);
     }
     if kind == Some(GapKind::BucketSetting) && name == ALLOW_STATEMENTS {
-        let differ = if gap.state == Difference::Different { "may differ" } else { "differ" };
         return format!(
-            "{what} {differ} at {peer}, which enforces the same Deny statements; set the Allow statements at each site"
+            "{what} differ at {peer}, which enforces the same Deny statements; set the Allow statements at each site"
         );
     }
     let state = match (gap.state, kind) {
@@ -144,9 +143,6 @@ fn judge(peer: &str, readiness: Readiness, member: Option<&MemberReport>, accoun
         Some(GapKind::Bucket | GapKind::Restriction) => true,
         Some(GapKind::BucketSetting) if LOCAL_SETTINGS.contains(&gap.name.as_str()) => agreed.is_none(),
         Some(GapKind::BucketSetting) if gap.bucket.as_ref().is_some_and(|bucket| of_teams.contains(bucket)) => true,
-        Some(GapKind::BucketSetting) if gap.name == ALLOW_STATEMENTS && gap.state == Difference::Different => {
-            agreed.is_some_and(|it| it.settings)
-        }
         // Transitions are each site's own, and the members compare the expiry rules themselves.
         Some(GapKind::BucketSetting) => agreed.is_none_or(|it| it.settings && gap.name != "lifecycle"),
         Some(GapKind::User | GapKind::Group | GapKind::Policy | GapKind::AccessKey) => {
@@ -177,12 +173,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_denial_that_the_peer_enforces_is_no_difference_and_is_not_to_be_copied() {
+    fn other_allow_statements_are_a_difference_and_are_not_to_be_copied() {
         let (kind, name) = (GapKind::BucketSetting.into(), ALLOW_STATEMENTS.into());
         let gap = Gap { kind, name, bucket: Some("photos".into()), state: Difference::Different };
         assert!(!describe(&gap, "ams").contains("--copy-settings"));
 
         let found = judge("ams", Readiness { gaps: vec![gap], ..Readiness::default() }, None, &AccountList::default());
-        assert_eq!((found.differences.len(), found.local.len()), (0, 1));
+        assert_eq!((found.differences.len(), found.local.len()), (1, 0));
     }
 }

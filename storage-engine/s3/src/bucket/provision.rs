@@ -128,6 +128,11 @@ impl Provisioner {
             let summary = all.entry(kind.setting().into()).or_default();
             summary.own.extend(restrictions::items(kind, name, text).iter().map(digest::of));
             summary.has_local_parts = restrictions::has_local_parts(kind, text);
+            if document_kind == DocumentKind::Policy {
+                // A statement grants nothing to a user who has been deleted since.
+                let current = self.handler.accounts.now().recreated.text_of(documents[&document_kind].document.clone());
+                summary.allowed = current.map(|text| digest::of(&restrictions::allowed(name, &text)));
+            }
         }
         if !documents.contains_key(&DocumentKind::Restrictions) {
             return Ok(all);

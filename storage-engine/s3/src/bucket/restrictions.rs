@@ -4,6 +4,7 @@ use super::form::check_document;
 use crate::text::from_xml;
 use s3s::dto::PublicAccessBlockConfiguration;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use storage_core::access::{BUCKET_ARN, ForeignPolicy};
 use storage_core::lifecycle::{Expires, Lifecycle, LifecycleRule};
 use storage_core::restrictions::{Kind, Restriction, expiry_rules};
@@ -61,12 +62,7 @@ pub fn items(kind: Kind, bucket: &str, text: &str) -> Vec<Value> {
     match kind {
         Kind::Deny => {
             let policy: Value = serde_json::from_str(text).unwrap_or_default();
-            let unnamed = |statement: &Value| {
-                let mut fields = statement.as_object().cloned().unwrap_or_default();
-                fields.remove("Sid");
-                json!(Value::Object(fields).to_string().replace(&format!("{BUCKET_ARN}{bucket}"), BUCKET_ARN))
-            };
-            statements(&policy).iter().filter(|it| is_denial(it)).map(unnamed).collect()
+            statements(&policy).iter().filter(|it| is_denial(it)).map(|it| json!(unnamed(bucket, it))).collect()
         }
         Kind::PublicAccessBlock => {
             let block: PublicAccessBlockConfiguration = from_xml(text).unwrap_or_default();
@@ -81,6 +77,20 @@ pub fn items(kind: Kind, bucket: &str, text: &str) -> Vec<Value> {
         Kind::Expiry => expiry_rules(text).iter().map(rule_item).collect(),
         Kind::Unknown => Vec::new(),
     }
+}
+
+/// Returns what a policy allows, in a form that depends neither on its `Deny` statements nor on names, IDs and order.
+pub fn allowed(bucket: &str, text: &str) -> Value {
+    let policy: Value = serde_json::from_str(text).unwrap_or_default();
+    let allowing = statements(&policy).iter().filter(|it| !is_denial(it));
+    json!([policy["Version"], BTreeSet::from_iter(allowing.map(|it| unnamed(bucket, it)))])
+}
+
+/// Returns the text of a statement without its ID and the name of its bucket.
+fn unnamed(bucket: &str, statement: &Value) -> String {
+    let mut fields = statement.as_object().cloned().unwrap_or_default();
+    fields.remove("Sid");
+    Value::Object(fields).to_string().replace(&format!("{BUCKET_ARN}{bucket}"), BUCKET_ARN)
 }
 
 fn rule_item(rule: &LifecycleRule) -> Value {
@@ -128,6 +138,13 @@ mod tests {
         assert_eq!(items(Kind::Deny, "logs", &sent), items(Kind::Deny, "copy", &policy("copy", &["Deny"])));
         assert!(has_local_parts(Kind::Deny, &mixed) && !has_local_parts(Kind::Deny, &sent));
         assert_eq!(part(Kind::Deny, &policy("logs", &["Allow"])), None);
+    }
+
+    #[test]
+    fn what_a_policy_allows_does_not_depend_on_its_denials() {
+        let of = |bucket: &str, effects: &[&str]| allowed(bucket, &policy(bucket, effects));
+        assert_eq!(of("logs", &["Deny", "Allow"]), of("copy", &["Allow"]));
+        assert_ne!(of("logs", &["Deny", "Allow"]), of("logs", &["Deny"]));
     }
 
     #[test]

@@ -40,8 +40,7 @@ pub struct Readiness {
     pub unknown: Vec<String>,
 }
 
-/// The name of the gap between two policies whose `Deny` statements are in force at both sites. A peer reveals only a
-/// digest of its whole policy, so [`Difference::Different`] means that the other statements may differ.
+/// The name of the gap between two policies whose `Deny` statements apply at both sites, and whose other statements differ.
 pub const ALLOW_STATEMENTS: &str = "Allow statements";
 
 /// A bucket, setting, user or key of this site that is missing or different at the peer.

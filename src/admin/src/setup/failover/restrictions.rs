@@ -7,12 +7,12 @@ use storage_s3::provision::settings::{BucketSettings, Restrictions};
 /// How the restrictions of one kind at a peer compare with those at this site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// Both sites enforce the same. With `is_whole_setting`, neither site's setting has anything else.
+    /// Both sites enforce the same. With `is_whole_setting`, the settings differ in nothing else either.
     Equal {
         is_whole_setting: bool,
     },
-    /// Both sites enforce the same, but not all as their own, and a setting has other parts too. A copy of the setting
-    /// would turn a received restriction into one that outlives its removal.
+    /// Both sites enforce the same, but not all as their own, and a setting has other parts too, which in a policy are known
+    /// to differ. A copy of the setting would turn a received restriction into one that outlives its removal.
     Received,
     Differs(Difference),
     /// A store of an earlier release has another setting, and does not say what that restricts.
@@ -28,7 +28,8 @@ pub(super) fn compare(kind: Kind, here: &BucketSettings, there: &BucketSettings)
     let (own, theirs) = (summary(here, kind), summary(there, kind));
     if let Some((own, theirs)) = own.as_ref().zip(theirs.as_ref()) {
         let [ours, others] = [own, theirs].map(|it| BTreeSet::from_iter(it.own.union(&it.received)));
-        let is_whole_setting = !own.has_local_parts && !theirs.has_local_parts;
+        let allows_the_same = own.allowed.is_some() && own.allowed == theirs.allowed;
+        let is_whole_setting = allows_the_same || !own.has_local_parts && !theirs.has_local_parts;
         return match (ours.is_subset(&others), others.is_subset(&ours)) {
             (true, true) if !is_whole_setting && own.own != theirs.own => Standing::Received,
             (true, true) => Standing::Equal { is_whole_setting },
@@ -68,7 +69,7 @@ mod tests {
     fn bucket(own: &[&str], received: &[&str]) -> BucketSettings {
         let [own, received] = [own, received].map(|all| BTreeSet::from_iter(all.iter().map(|it| it.to_string())));
         let digests = own.first().map(|first| ("policy".to_owned(), first.clone())).into_iter().collect();
-        let summary = Restrictions { own, received, has_local_parts: false };
+        let summary = Restrictions { own, received, ..Restrictions::default() };
         BucketSettings {
             digests,
             restrictions: Some([("policy".to_owned(), summary)].into()),
@@ -94,6 +95,19 @@ mod tests {
         ] {
             assert_eq!(compare(Kind::Deny, &here, &there), expected, "{here:?} {there:?}");
         }
+    }
+
+    #[test]
+    fn allow_statements_are_compared_beside_a_received_denial() {
+        let allowing = |mut settings: BucketSettings, digest: &str| {
+            let policy = settings.restrictions.as_mut().unwrap().get_mut("policy").unwrap();
+            (policy.has_local_parts, policy.allowed) = (true, Some(digest.into()));
+            settings
+        };
+        let here = allowing(bucket(&["a"], &[]), "read");
+        let standing = |digest: &str| compare(Kind::Deny, &here, &allowing(bucket(&[], &["a"]), digest));
+        assert_eq!(standing("read"), Standing::Equal { is_whole_setting: true });
+        assert_eq!(standing("write"), Standing::Received);
     }
 
     #[test]

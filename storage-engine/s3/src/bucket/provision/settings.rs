@@ -48,6 +48,9 @@ pub struct Restrictions {
     pub received: BTreeSet<String>,
     /// Whether the site's own setting has more than restrictions.
     pub has_local_parts: bool,
+    /// The digest of the `Allow` statements, if the setting is a policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allowed: Option<String>,
 }
 
 impl BucketSettings {
