@@ -45,9 +45,15 @@ pub(crate) fn describe(gap: &Gap, peer: &str) -> String {
         (Difference::Disabled, _) => "is disabled or has expired",
         (Difference::OnlyAtPeer, _) => "is set only",
     };
-    let is_copyable = ["policy", "lifecycle", "CORS", "tags"].contains(&name.as_str());
+    let is_copyable = ["policy", "CORS", "tags"].contains(&name.as_str());
     let remedy = match (kind, gap.state) {
         (Some(GapKind::Authority), _) => "put each site's CA into its store.s3_tls_dir, for the CA bundle".into(),
+        // A copy of an expiry rule would go on deleting objects after the original was removed.
+        (Some(GapKind::BucketSetting), _) if name == "lifecycle" => {
+            "make its Bucket resources equal if it has any, or set the same rules at both sites, except the expiry rules \
+             that a two-way bucket gets from other sites"
+                .into()
+        }
         (_, Difference::OnlyAtPeer) => "remove it there, or set it here too".into(),
         (_, Difference::Disabled) => "enable or renew it there".into(),
         (Some(GapKind::Bucket), _) => format!("run isthmus replicate {bucket} --to {peer}"),
@@ -180,5 +186,12 @@ mod tests {
 
         let found = judge("ams", Readiness { gaps: vec![gap], ..Readiness::default() }, None, &AccountList::default());
         assert_eq!((found.differences.len(), found.local.len()), (1, 0));
+    }
+
+    #[test]
+    fn lifecycle_rules_are_not_to_be_copied() {
+        let (kind, name) = (GapKind::BucketSetting.into(), "lifecycle".into());
+        let gap = Gap { kind, name, bucket: Some("photos".into()), state: Difference::Missing };
+        assert!(!describe(&gap, "ams").contains("--copy-settings"));
     }
 }

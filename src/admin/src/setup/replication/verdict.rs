@@ -156,11 +156,11 @@ impl ReadBack {
                 format!("Rule {} (sending {direction}) has mode OneWay; set mode: ActiveActive by hand.", rule.name)
             }));
         }
-        notes.extend(self.notes_on_settings());
+        notes.extend(self.notes_on_settings(terms.send && terms.receive));
         notes
     }
 
-    fn notes_on_settings(&self) -> Vec<String> {
+    fn notes_on_settings(&self, is_two_way: bool) -> Vec<String> {
         let peer = &self.peer;
         let Some(own) = &self.here.bucket else { return Vec::new() };
         let Some(theirs) = self.there.side().and_then(|side| side.bucket.as_ref()) else { return Vec::new() };
@@ -179,7 +179,10 @@ impl ReadBack {
                 notes.push(format!("Bucket settings {heading} {peer}: {}.", names.join(", ")));
             }
         }
-        if all.iter().any(|(name, _)| Copyable::ALL.iter().any(|setting| setting.name() == name)) {
+        // A copy of an expiry rule that the peer already applies would outlive the removal of the original.
+        if is_two_way && all.iter().any(|(name, _)| name == Copyable::Lifecycle.name()) {
+            notes.push("The expiry rules of a two-way bucket need no copy; set the rest with an S3 client.".into());
+        } else if all.iter().any(|(name, _)| Copyable::ALL.iter().any(|setting| setting.name() == name)) {
             notes.push(
                 "--copy-settings copies policy, lifecycle, CORS and tags; set the others with an S3 client.".into(),
             );
