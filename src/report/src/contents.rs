@@ -118,8 +118,11 @@ fn objects_differ_phrase(objects: u64) -> String {
 /// The names in the messages about one bucket.
 #[derive(Clone, Copy)]
 pub struct Names<'a> {
+    /// The ID of this site.
     pub site: &'a str,
+    /// The name of the Peer resource, which need not be its site ID.
     pub peer: &'a str,
+    pub peer_id: &'a str,
     pub bucket: &'a str,
     pub peer_bucket: &'a str,
 }
@@ -150,6 +153,7 @@ impl<'a> Names<'a> {
     fn explain(self, first: &Mismatch, objects: u64, may_name_key: bool) -> String {
         let [lacking, Place { site: other, bucket, run }] = self.places(first.side);
         let site = lacking.site;
+        let other_id = if first.side == Side::Here { self.peer_id } else { self.site };
         let (rule, restore) = (shell_word(first.rule.as_deref().unwrap_or_default()), self.fetch_command(first.side));
         let repair = format!("{run} rule verify {rule} --repair");
         let resend = || {
@@ -170,7 +174,7 @@ impl<'a> Names<'a> {
             Cause::Revived => format!("{site} has missed a delete; {restore}"),
             Cause::TooOld => format!("rule {rule} skips existing objects; {repair} --existing"),
             // A site that only receives does not hand out what it wrote itself, so `peer restore` would fetch nothing.
-            Cause::OneWay if first.version.origin == Origin::new(other) => format!(
+            Cause::OneWay if first.version.origin == Origin::new(other_id) => format!(
                 "{other} has changes of its own that no rule sends to {site}; to repeat a restore that made them, \
                  {} bucket restore {} --from {other}, and then the same with --to TIME --yes, using that restore's time; \
                  write any other change again at {site}",
@@ -282,10 +286,11 @@ mod tests {
             let version = Order { hlc: Hlc::from_millis(1), origin: Origin::new(writer), version_id: VersionId::NULL };
             let first =
                 Mismatch { key: "k".into(), side: Side::Here, cause: Cause::OneWay, version, rule: None, hiding: None };
-            Names { site: "fra", peer: "ams", bucket: "arch", peer_bucket: "copy" }.explain(&first, 1, true)
+            Names { site: "fra", peer: "ams", peer_id: "ams-2", bucket: "arch", peer_bucket: "copy" }
+                .explain(&first, 1, true)
         };
 
-        assert!(explain("ams").contains("run: isthmus bucket restore arch --from ams,"));
+        assert!(explain("ams-2").contains("run: isthmus bucket restore arch --from ams,"));
         assert!(explain("waw").ends_with("run: isthmus peer restore ams --bucket arch"));
     }
 }

@@ -411,7 +411,13 @@ impl Run {
             }
         }
 
-        let names = Names { site: &site.id, peer, bucket: &source.bucket, peer_bucket: &source.peer_bucket };
+        let names = Names {
+            site: &site.id,
+            peer,
+            peer_id: &doc.site_id,
+            bucket: &source.bucket,
+            peer_bucket: &source.peer_bucket,
+        };
         self.show.send_modify(|report| report.differences.extend(tally.differences(names)));
         Ok(())
     }

@@ -110,7 +110,8 @@ impl Comparison {
 
     pub(super) fn names(&self) -> Names<'_> {
         let site = self.settings.own_origin.as_str();
-        Names { site, peer: &self.peer, bucket: &self.bucket, peer_bucket: &self.peer_bucket }
+        let peer_id = self.settings.peer_origin.as_str();
+        Names { site, peer: &self.peer, peer_id, bucket: &self.bucket, peer_bucket: &self.peer_bucket }
     }
 
     /// Adds the current objects that differ to the report.
