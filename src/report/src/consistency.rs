@@ -52,6 +52,7 @@ word_enum! {
         Recoverable = "keeps what is permanently deleted",
         ExternalTarget = "is an Azure or Google target, which cannot hide a deleted version",
         DeletesNotGranted = "has a grant that refuses deletes",
+        AuditLog = "keeps its audit log in that bucket, which has no recovery window",
         NoWindowAtPeer = "runs an earlier release, or has not set up its recovery windows",
         // Every replicated bucket has a window. The value stays because a site on 0.4.0 reports it.
         NoWindow = "was not asked, because the bucket has no recovery window at this site",

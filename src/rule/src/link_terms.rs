@@ -69,6 +69,9 @@ pub struct Protection {
     /// and `None` that the bucket holds the audit log, or that the replicator or its store is of release 0.4.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keeps_deleted: Option<bool>,
+    /// Whether `keeps_deleted` is `None` because the bucket holds the audit log.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_audit_log: bool,
 }
 
 impl Protection {
@@ -77,6 +80,7 @@ impl Protection {
             _ if self.has_window && self.accepts_deletes => WindowState::Recoverable,
             Some(true) => WindowState::Recoverable,
             Some(false) => WindowState::DeletesNotGranted,
+            None if self.is_audit_log => WindowState::AuditLog,
             None => WindowState::NoWindowAtPeer,
         }
     }
@@ -187,7 +191,8 @@ pub fn apply(set: &mut Resources, site: &str, windows: &Windows, known: &Knowled
                 applied.questions.entry(to.peer.clone()).or_default().insert(to.bucket.clone());
             }
 
-            let keeps_nothing = there.state == WindowState::NoWindowAtPeer && !known.has_member_window(rule, to);
+            let lacks_window = matches!(there.state, WindowState::NoWindowAtPeer | WindowState::AuditLog);
+            let keeps_nothing = lacks_window && !known.has_member_window(rule, to);
             let terms = decide(rule, chosen_order, is_bundled, there, keeps_nothing);
             rule.destinations[position].terms = terms;
         }

@@ -27,7 +27,8 @@ fn group(fields: &str) -> String {
 }
 
 const TO_AMS: &str = "destinations: [{peer: ams}]";
-const CURRENT: Protection = Protection { has_window: false, accepts_deletes: false, keeps_deleted: Some(true) };
+const CURRENT: Protection =
+    Protection { has_window: false, accepts_deletes: false, keeps_deleted: Some(true), is_audit_log: false };
 
 /// Returns a Peer of type S3. It counts as a cloud target if its name is `cloud`.
 fn target(name: &str) -> String {
@@ -59,11 +60,13 @@ fn outcome(snapshot: &mut Resources, answer: Option<Answer>) -> (Vec<(bool, bool
 #[test]
 fn permanent_deletes_go_only_where_they_can_be_undone() {
     use WindowState::*;
-    let earlier = |has_window, accepts_deletes| answer(Protection { has_window, accepts_deletes, keeps_deleted: None });
+    let earlier =
+        |has_window, accepts_deletes| answer(Protection { has_window, accepts_deletes, ..Protection::default() });
     for (answer, expected, state) in [
         (answer(CURRENT), (true, true), Recoverable),
         (answer(CURRENT).map(|it| Answer { publishes: false, ..it }), (false, true), Recoverable),
         (answer(Protection { keeps_deleted: Some(false), ..CURRENT }), (false, false), DeletesNotGranted),
+        (answer(Protection { is_audit_log: true, ..Protection::default() }), (true, false), AuditLog),
         (None, (true, true), Unknown),
         (earlier(true, true), (true, true), Recoverable),
         (earlier(false, true), (true, false), NoWindowAtPeer),
@@ -203,7 +206,7 @@ fn overrides_need_the_names_of_their_buckets() {
 #[test]
 fn the_golden_protection_is_read() {
     let read = |text: &str| serde_json::from_str::<Protection>(text).unwrap();
-    let earlier = Protection { has_window: true, accepts_deletes: true, keeps_deleted: None };
+    let earlier = Protection { has_window: true, accepts_deletes: true, ..Protection::default() };
     assert_eq!(read(r#"{"has_window": true, "accepts_deletes": true}"#), earlier);
     assert_eq!(read(r#"{"has_window": false, "accepts_deletes": false, "keeps_deleted": true}"#), CURRENT);
 }

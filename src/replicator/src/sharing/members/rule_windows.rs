@@ -62,7 +62,8 @@ impl Members {
 
 fn describe(rule: &Rule, peer: &str, LinkWindow { state, withholds_deletes }: LinkWindow) -> Option<PeerWindow> {
     let loses_deletes = withholds_deletes && rule.replicate.delete_markers;
-    let has_declined = matches!(state, WindowState::NoWindowAtPeer | WindowState::DeletesNotGranted);
+    let has_declined =
+        matches!(state, WindowState::NoWindowAtPeer | WindowState::AuditLog | WindowState::DeletesNotGranted);
     let has_window = rule.recovery_window.is_some();
     if !(has_window || loses_deletes && has_declined) {
         return None;
@@ -71,6 +72,7 @@ fn describe(rule: &Rule, peer: &str, LinkWindow { state, withholds_deletes }: Li
     let to = rule.destinations.iter().find(|to| to.peer == peer).map_or(&rule.bucket, |to| &to.bucket);
     let remedy = match state {
         WindowState::NoWindowAtPeer => Some(format!("upgrade {peer} and its store, and see isthmus status there")),
+        WindowState::AuditLog => Some(format!("to send them, replicate to another bucket than {to}")),
         WindowState::DeletesNotGranted => {
             Some(format!("set deletes: Enabled in the inbound entry for {to} in the Peer resource at {peer}"))
         }

@@ -194,6 +194,7 @@ impl PeerWindows {
                 has_window: self.members.has_explicit_window(bucket, class.as_deref()),
                 accepts_deletes: grant.version_deletes,
                 keeps_deleted: keeps_all.then_some(grant.deletes || grant.version_deletes),
+                is_audit_log: false,
             }
         };
         let mut all: Protections = request.buckets.keys().map(|bucket| (bucket.clone(), protection(bucket))).collect();
@@ -211,6 +212,7 @@ impl PeerWindows {
             for (bucket, answer) in promised {
                 if audit.may_be(store, bucket).await.map_err(unavailable)? {
                     answer.keeps_deleted = None;
+                    answer.is_audit_log = matches!(audit, AuditBucket::Named(_));
                 }
             }
         }
