@@ -47,6 +47,8 @@ pub struct WindowEffect {
     pub spares_history: bool,
     /// `None` if only the bucket's own lifecycle rules expire its noncurrent versions.
     pub old_versions: Option<OldVersions>,
+    /// The days of the recovery window, if it has had no time limit so far.
+    pub limited_to_days: Option<u32>,
     pub quota_bytes: Option<u64>,
     pub quota_objects: Option<u64>,
 }

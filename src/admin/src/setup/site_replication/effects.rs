@@ -1,6 +1,6 @@
 //! Says what a request's windows change in each bucket: versioning, what expires, and the use of its quota.
 use super::SiteReplication;
-use super::{SiteRequest, edit};
+use super::{SiteRequest, edit, window};
 use crate::setup::error::Error;
 use isthmus_backend::ProvisionRequest;
 use isthmus_rule::Resources;
@@ -9,6 +9,7 @@ use isthmus_rule::site_replication::{SiteGroup, recovery_window};
 use isthmus_support::words::{bytes, count, some_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use storage_core::bucket_pattern::any_matches;
 use storage_core::lifecycle::Amount;
@@ -88,7 +89,9 @@ impl SiteReplication<'_> {
 
         let why = match store.share_buckets(Request::PreviewWindows { windows, named }).await {
             Ok(Some(Response::Effects(effects))) => {
-                return effects.iter().flat_map(describe).chain(describe_kept(&effects)).collect();
+                let mut notes = describe_limited(request, &effects);
+                notes.extend(effects.iter().flat_map(describe).chain(describe_kept(&effects)));
+                return notes;
             }
             Ok(_) => "the store gave an unexpected response".to_owned(),
             Err(error) => error.to_string(),
@@ -175,6 +178,32 @@ fn describe(effect: &WindowEffect) -> Vec<WindowNote> {
     notes
 }
 
+/// Warns of the buckets whose recovery window gets a time limit, with one note for each length.
+fn describe_limited(request: &SiteRequest, effects: &[WindowEffect]) -> Vec<WindowNote> {
+    let mut by_days = BTreeMap::<u32, Vec<&str>>::new();
+    for effect in effects {
+        if let Some(days) = effect.limited_to_days {
+            by_days.entry(days).or_default().push(effect.bucket.as_str());
+        }
+    }
+
+    // A history window sets a limit too, which this command would not end.
+    let sets_length = request.spec.get(window::FIELD).is_some_and(|it| !it.is_null());
+    let selection = request.bucket.as_deref().unwrap_or("--all");
+    let undo = format!(" To return to no limit, run: isthmus replicate {selection} --recovery-window auto");
+    let remedy = if sets_length { undo.as_str() } else { "" };
+
+    let notes = by_days.into_iter().map(|(days, buckets)| {
+        let message = format!(
+            "{}: This site is the backup, and has kept everything without a time limit. What was overwritten or deleted \
+             more than {days}d ago will be freed permanently.{remedy}",
+            some_of(&buckets, ", ")
+        );
+        WindowNote { is_warning: true, message }
+    });
+    notes.collect()
+}
+
 /// Names the buckets whose old versions no window expires.
 fn describe_kept(effects: &[WindowEffect]) -> Option<WindowNote> {
     let buckets = Vec::from_iter(effects.iter().filter(|it| it.keeps_versions).map(|it| it.bucket.as_str()));
@@ -238,6 +267,18 @@ mod tests {
         assert_eq!(describe(&kept("logs")), []);
         let note = describe_kept(&[kept("logs"), kept("state")]).unwrap().to_string();
         assert!(note.starts_with("BUCKET  logs, state: Versioning was asked for"), "{note}");
+    }
+
+    #[test]
+    fn a_time_limit_for_a_backup_is_a_warning() {
+        let request = SiteRequest::for_window(None, Some(30));
+        let other = WindowEffect { bucket: "logs".into(), ..Default::default() };
+        let backup = WindowEffect { bucket: "copy".into(), limited_to_days: Some(30), ..Default::default() };
+
+        let notes = describe_limited(&request, &[other, backup]);
+        assert_eq!(notes.len(), 1);
+        let note = notes[0].to_string();
+        assert!(note.starts_with("WARNING  copy: ") && note.ends_with("--all --recovery-window auto"), "{note}");
     }
 
     #[test]

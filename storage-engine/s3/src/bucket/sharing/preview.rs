@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::shared_buckets::preview::{OldVersions, ProposedWindows, WindowEffect};
-use storage_core::shared_buckets::{Overrides, Subject, Window, Windows};
+use storage_core::shared_buckets::{Overrides, Subject, UNLIMITED_DAYS, Window, Windows};
 use storage_core::team_buckets::Classes;
 use storage_model::version::Hlc;
 use storage_object::bucket::state::{Sharing, StoredBucket};
@@ -39,22 +39,26 @@ pub async fn effects(
         let is_versioned = bucket.versioning == Versioning::Enabled;
         let has_flow = flows.as_ref().is_some_and(|it| it.default_days(&bucket.name, is_versioned, &[]).is_some());
         let proposed = with_windows(&held, all, &windows, &classes, has_flow, objects.origin().as_str(), now);
-        changing.extend(proposed.map(|proposed| (bucket.versioning, proposed)));
+        changing.extend(proposed.map(|proposed| (bucket.versioning, recovery_days(&held), proposed)));
     }
 
     let deadline = Instant::now() + COUNT_MAX;
     let mut effects = Vec::new();
-    for (index, (versioning, proposed)) in changing.iter().enumerate() {
+    for (index, (versioning, earlier_days, proposed)) in changing.iter().enumerate() {
         let bucket = &proposed.bucket;
+        let days = recovery_days(proposed);
+        let gets_limit = *earlier_days == Some(UNLIMITED_DAYS) && days != *earlier_days;
         let effect = WindowEffect {
             bucket: bucket.name.clone(),
             enables_versioning: *versioning != Versioning::Enabled,
+            limited_to_days: if gets_limit { days } else { None },
             quota_bytes: bucket.quota.bytes,
             quota_objects: bucket.quota.objects,
             ..WindowEffect::default()
         };
         let Some(limit) = proposed.history_limit() else {
-            effects.extend(bucket.keeps_versions().then_some(WindowEffect { keeps_versions: true, ..effect }));
+            let has_effect = bucket.keeps_versions() || gets_limit;
+            effects.extend(has_effect.then_some(WindowEffect { keeps_versions: true, ..effect }));
             continue;
         };
 
@@ -73,6 +77,10 @@ pub async fn effects(
         });
     }
     Ok(effects)
+}
+
+fn recovery_days(held: &StoredBucket) -> Option<u32> {
+    Some(held.sharing.as_ref()?.recovery?.days)
 }
 
 fn recovery_window(proposed: &ProposedWindows) -> Option<Window> {
