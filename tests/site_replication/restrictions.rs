@@ -135,7 +135,7 @@ async fn written_rules_carry_restrictions_to_another_name_and_only_for_their_pre
     // A public access block cannot be limited to a prefix.
     let block = PublicAccessBlockConfiguration::builder().ignore_public_acls(true).build();
     fra.s3.put_public_access_block().bucket("here").public_access_block_configuration(block).send().await.unwrap();
-    fra.until_prints("peer verify ams", &["DIFFERENT", "public access block of bucket here: not all in force"]).await;
+    fra.until_prints("peer verify ams", &["DIFFERENT", "public access block of bucket here: not all apply"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -201,7 +201,7 @@ async fn a_copied_policy_does_not_return_to_restrict_its_source() {
     ams.put("media", "film").await;
     fra.until_has("media", "film").await;
     assert!(has(&at_fra, "media", "film").await && !has(&at_ams, "media", "film").await);
-    fra.until_prints("peer verify ams", &["DIFFERENT", "Deny statements of bucket media: some in force only at"]).await;
+    fra.until_prints("peer verify ams", &["DIFFERENT", "Deny statements of bucket media: some apply only at"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -23,7 +23,7 @@ pub(crate) struct SiteOptions {
     #[arg(long, value_parser = ["commit-order", "none", "auto"])]
     pub ordering: Option<String>,
     /// Expire overwritten and deleted versions after this many days, such as 90d, including those that exist now. `auto` removes
-    /// the setting. For a named bucket, `forever` keeps all versions, at every site and for good.
+    /// the setting. For a named bucket, `forever` keeps all versions at every site, and cannot be undone.
     #[arg(long, value_name = "DAYS", value_parser = parse_history_window)]
     pub history_window: Option<Window>,
     /// No effect: permanent deletes always replicate. The guides of 0.4.0 show this option.

@@ -11,7 +11,7 @@ pub struct Args {
     rule: OneRule,
 }
 
-/// Releases the vanished versions. Exit code: 0 on success or if there were none, 2 on failure, 64 if the rule is no migration.
+/// Releases the vanished versions. Exit code: 0 on success or if there were none, 2 on failure, 64 if the rule is not a migration.
 pub async fn run(args: &Args) -> u8 {
     let site = &args.rule.request.socket;
     let send = async |rule: &str| call(site, api::RELEASE_DELETES).query(&[("rule", rule)]).send().await;

@@ -78,9 +78,9 @@ pub(crate) fn describe(gap: &Gap, peer: &str) -> String {
 
 fn describe_restriction(what: &str, state: Difference, peer: &str) -> String {
     let place = match state {
-        Difference::Missing => format!("not all in force at {peer}"),
-        Difference::OnlyAtPeer => format!("some in force only at {peer}"),
-        Difference::Different | Difference::Disabled => format!("others in force at {peer}"),
+        Difference::Missing => format!("not all apply at {peer}"),
+        Difference::OnlyAtPeer => format!("some apply only at {peer}"),
+        Difference::Different | Difference::Disabled => format!("others apply at {peer}"),
     };
     format!(
         "{what}: {place}; set them again if they are from before the upgrade, or set them at both sites. \

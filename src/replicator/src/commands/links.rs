@@ -139,7 +139,7 @@ impl Commands {
         let Some(link) = named.iter().find(|link| link.rule.direction == Direction::Mirror) else {
             let advice = format!("if it is suspended, run: isthmus rule resume {rule}");
             return Err(AdminError::Invalid(format!(
-                "rule {rule} is no migration, and has nothing to release; {advice}"
+                "rule {rule} is not a migration, and has nothing to release; {advice}"
             )));
         };
 

@@ -76,7 +76,7 @@ fn describe(rule: &Rule, peer: &str, LinkWindow { state, withholds_deletes }: Li
         WindowState::DeletesNotGranted => {
             Some(format!("set deletes: Enabled in the inbound entry for {to} in the Peer resource at {peer}"))
         }
-        WindowState::ExternalTarget => Some("to delete there for good, enable replicate.versionDeletes".into()),
+        WindowState::ExternalTarget => Some("to delete there permanently, enable replicate.versionDeletes".into()),
         _ => None,
     };
     let mut message = format!("{}: {peer} {}", rule.bucket, state.phrase());
