@@ -10,7 +10,7 @@ use serde_json::json;
 pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
     let (report, view, groups, requests) = tokio::join!(
         visit.client.call(api::GET_STATUS, &[("fresh", "true")]),
-        sites::read(visit),
+        sites::read_with_space(visit),
         visit.client.call(api::LIST_FAILOVER_GROUPS, &[]),
         visit.client.call(api::GET_REQUEST_HISTORY, &[]),
     );

@@ -23,6 +23,16 @@ pub async fn read(visit: &Visit<'_>) -> Option<SitesReport> {
     visit.part("admin:ServerInfo", api::GET_SITES, &[]).await?.ok()
 }
 
+/// Like [`read`], with the counts that tell which buckets grow. Counting lists the buckets, so it is left out if none can grow.
+pub async fn read_with_space(visit: &Visit<'_>) -> Option<SitesReport> {
+    let mut view = read(visit).await?;
+    if !growing_buckets(&view).is_empty() {
+        let counted = visit.part("admin:ServerInfo", api::GET_SITES, &[("local", "true"), ("space", "true")]).await;
+        view.recoverable.space = counted.and_then(|answer| answer.ok()?.recoverable.space);
+    }
+    Some(view)
+}
+
 /// Answers with this site's health in one word. The menu loads it separately, so that no page waits for the replicator.
 pub async fn health(visit: &Visit<'_>) -> Result<Reply> {
     let view = visit.client.call(api::GET_SITES, &[("local", "true")]).await?;
