@@ -1,6 +1,7 @@
 //! Active and standby roles at real sites: the helpers, and the tests of the fence.
 mod absences;
 mod emergencies;
+mod events;
 mod forced;
 mod late;
 mod planned;

@@ -171,6 +171,11 @@ impl Birth {
         self.has_flag(IS_COVER)
     }
 
+    /// Whether this version sorts above `other`, although its site had neither that one nor a newer one when it was written.
+    pub fn overtakes(&self, other: &Order) -> bool {
+        self.order > *other && self.base.as_ref() < Some(other)
+    }
+
     fn has_flag(&self, field: u32) -> bool {
         !self.unknown.is_empty() && self.unknown.clone().take(field).is_ok_and(|flag| flag == Some(true))
     }

@@ -1,7 +1,8 @@
 //! Event notifications: delivers object changes to notification targets, in S3's event format.
 //!
 //! The pure modules are `name` (event types), `rules` (a bucket's notification configuration), `allowed` (which buckets may use
-//! a target), `changes` (the events of a version) and `message` (their JSON). `sender` follows the change feed of one bucket for one
+//! a target), `changes` (the events of a version) and `message` (their JSON). `outcome` makes the last event of a key agree
+//! with what clients read. `sender` follows the change feed of one bucket for one
 //! target, `senders` starts and stops senders as configurations change, and `listen` streams events to a connected client. The
 //! process that runs the store provides the connection to each target ([`EventReceiver`]).
 //!
@@ -12,6 +13,7 @@ mod listen;
 mod message;
 mod minio;
 mod name;
+mod outcome;
 mod registry;
 mod rules;
 mod sender;

@@ -74,20 +74,28 @@ pub struct DeliveryCursor {
     /// The time of the newest local event that was delivered.
     through: Hlc,
     recent: BTreeSet<(Hlc, VersionId, EventName)>,
+    /// Events up to this time may have been delivered, although `recent` lacks them.
+    forgotten: Hlc,
 }
 
 impl DeliveryCursor {
     /// Creates a cursor that skips local events up to `now` and has delivered nothing yet.
     pub fn nothing_since(now: Hlc) -> DeliveryCursor {
-        DeliveryCursor { since: now, through: now, recent: BTreeSet::new() }
+        DeliveryCursor { since: now, through: now, recent: BTreeSet::new(), forgotten: now }
     }
 
     /// Parses the output of [`DeliveryCursor::to_note`]. Corrupt text resets the cursor, so events may be delivered twice.
     pub fn from_note(note: &str) -> DeliveryCursor {
         let mut readings = note.split(' ').map(|bits| Hlc::from_bits(bits.parse().unwrap_or_default()));
         let (since, through) = (readings.next().unwrap_or_default(), readings.next().unwrap_or_default());
-        DeliveryCursor { since, through, recent: BTreeSet::new() }
+        DeliveryCursor { since, through, recent: BTreeSet::new(), forgotten: through }
     }
+
+    /// Records that delivery resumes at `now`. A saved cursor does not say which events of other sites were delivered.
+    pub fn resume(&mut self, now: Hlc) {
+        self.forgotten = self.forgotten.max(now);
+    }
+
     /// Serializes the cursor, to be stored with the change feed position.
     pub fn to_note(&self) -> String {
         format!("{} {}", self.since.bits(), self.through.bits())
@@ -104,11 +112,21 @@ impl DeliveryCursor {
             |news: &VersionChange| news.origin == *here && news.at.millis() + LATE_MAX_MILLIS <= self.through.millis();
         let mut all = all_of(version);
         all.retain(|news| {
-            let is_known = self.recent.contains(&(news.at, version.id, news.name)) || is_before(news);
+            let is_known = self.has_told(version.id, news) || is_before(news);
             // The newest change is the reason why the version is in the feed, so it is delivered however old it is.
             !is_known && (news.at == newest || !is_old(news))
         });
         all
+    }
+
+    /// Whether an event is known to have been delivered.
+    pub fn has_told(&self, id: VersionId, news: &VersionChange) -> bool {
+        self.recent.contains(&(news.at, id, news.name))
+    }
+
+    /// Whether an event has been delivered, or is too old to tell.
+    pub fn may_have_told(&self, id: VersionId, news: &VersionChange) -> bool {
+        news.at <= self.forgotten || self.has_told(id, news)
     }
 
     /// Records that an event was delivered to the target.
@@ -117,8 +135,10 @@ impl DeliveryCursor {
             self.through = self.through.max(news.at);
         }
         self.recent.insert((news.at, id, news.name));
-        if self.recent.len() > RECENT_MAX {
-            self.recent.pop_first();
+        if self.recent.len() > RECENT_MAX
+            && let Some((at, ..)) = self.recent.pop_first()
+        {
+            self.forgotten = self.forgotten.max(at);
         }
     }
 }

@@ -5,6 +5,7 @@
 use super::changes::DeliveryCursor;
 use super::message::{Context, record};
 use super::minio::{RecordFormat, user_metadata};
+use super::outcome::{KeyChanges, Target};
 use super::{EventRegistry, SendRule};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, SelectAll, StreamExt};
@@ -258,7 +259,12 @@ impl FeedReader {
                 Ok(batch) if batch.bucket != self.bucket.id.0.as_simple().to_string() => return None,
                 Ok(batch) => {
                     for event in &batch.events {
-                        self.queue(&event.version).await;
+                        while let Err(error) = self.queue(&event.version).await {
+                            if matches!(error, Error::NoSuchBucket(_)) {
+                                return None;
+                            }
+                            sleep(RETRY_DELAY).await;
+                        }
                     }
                     self.cursor = Some(batch.cursor);
                 }
@@ -268,15 +274,23 @@ impl FeedReader {
         }
     }
 
-    async fn queue(&mut self, version: &Version) {
+    async fn queue(&mut self, changed: &Version) -> Result<(), Error> {
         let Shared { objects, region, wanted, audience, format } = &*self.shared;
         let here = objects.origin();
-        for news in self.told.news(version, here) {
-            self.told.note(version.id, &news, here);
+        let mut changes = KeyChanges::new();
+        for news in self.told.news(changed, here) {
             // A migration imports the bucket's whole history, of which only the newest changes are events.
             if news.at < self.since && self.bucket.migration.as_ref().is_some_and(|state| state.covers(news.at)) {
                 continue;
             }
+            changes.push_back((Arc::new(changed.clone()), news));
+        }
+
+        let target = Target { here, takes_replicated: true, told: &self.told };
+        let events = target.events(objects, &self.bucket.name, changes).await?;
+        for (version, news) in events {
+            let version = &*version;
+            self.told.note(version.id, &news, here);
             let name = format.names(news.name).find(|name| wanted.rule.covers(*name, &version.key));
             if let Some(name) = name {
                 let may_read = audience.may_read(&self.bucket.name, version).await;
@@ -290,5 +304,6 @@ impl FeedReader {
                 self.lines.push_back(format!("{}\n", json!({ "Records": [record] })).into());
             }
         }
+        Ok(())
     }
 }

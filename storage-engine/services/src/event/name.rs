@@ -51,6 +51,19 @@ impl EventName {
         }
     }
 
+    /// Whether the event reports a new version or delete marker.
+    pub fn adds_version(self) -> bool {
+        matches!(
+            self,
+            EventName::CreatedPut
+                | EventName::CreatedPost
+                | EventName::CreatedCopy
+                | EventName::CreatedInParts
+                | EventName::RemovedByMarker
+                | EventName::ExpiredByMarker
+        )
+    }
+
     /// Whether the event is caused by a lifecycle rule.
     pub fn is_of_lifecycle(self) -> bool {
         matches!(self, EventName::ExpiredForGood | EventName::ExpiredByMarker)

@@ -6,8 +6,10 @@
 use super::changes::{DeliveryCursor, VersionChange};
 use super::message::{Context, EventMessage, message};
 use super::minio::RecordFormat;
+use super::outcome::{KeyChanges, Target};
 use super::{Notifications, consumer_of};
 use async_trait::async_trait;
+use futures::future::try_join_all;
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -75,9 +77,6 @@ struct Place {
     is_kept: bool,
 }
 
-/// The undelivered events of one key, in order.
-type KeyChanges = VecDeque<(Arc<Version>, VersionChange)>;
-
 impl Sender {
     /// Delivers events until `stop` is cancelled or the bucket is deleted. The future may be dropped at any time; the most
     /// recent events are then delivered again.
@@ -112,14 +111,18 @@ impl Sender {
                     }
                 }
             };
+            let read = match read {
+                Ok(batch) if batch.bucket != self.bucket.id.0.as_simple().to_string() => return,
+                Ok(batch) => self.undelivered(&batch.events, &place.told).await.map(|events| (events, batch.cursor)),
+                Err(error) => Err(error),
+            };
             has_read_failed = read.is_err();
             match read {
-                Ok(batch) if batch.bucket != self.bucket.id.0.as_simple().to_string() => return,
-                Ok(batch) => {
-                    if !self.deliver_all(worker, &batch.events, &mut place, stop).await {
+                Ok((events, cursor)) => {
+                    if !self.deliver_all(worker, events, &mut place, stop).await {
                         return self.save_position(worker, &mut place).await;
                     }
-                    (place.cursor, place.is_kept) = (Some(batch.cursor), false);
+                    (place.cursor, place.is_kept) = (Some(cursor), false);
                     if place.kept_at.elapsed() >= KEEP_EVERY {
                         self.save_position(worker, &mut place).await;
                     }
@@ -149,7 +152,8 @@ impl Sender {
             match self.objects.feed.consumer(&self.bucket.name, &consumer_of(&self.receiver.name)).await {
                 Ok(held) => {
                     let held = held?;
-                    let told = DeliveryCursor::from_note(held.note.as_deref().unwrap_or_default());
+                    let mut told = DeliveryCursor::from_note(held.note.as_deref().unwrap_or_default());
+                    told.resume(self.objects.clock.present());
                     return Some(Place { cursor: held.cursor, told, kept_at: Instant::now(), is_kept: true });
                 }
                 Err(Error::NoSuchBucket(_)) => return None,
@@ -171,15 +175,10 @@ impl Sender {
         place.is_kept = worker.try_pass("Cannot save the position of event delivery; retrying.", save).await.is_some();
     }
 
-    /// Delivers these changes until the target has accepted all of them. Returns `false` if it was stopped first.
-    async fn deliver_all(
-        &self,
-        worker: &Worker,
-        events: &[FeedEvent],
-        place: &mut Place,
-        stop: &CancellationToken,
-    ) -> bool {
+    /// Returns the events that the target must get for these changes, by key.
+    async fn undelivered(&self, events: &[FeedEvent], told: &DeliveryCursor) -> Result<Vec<KeyChanges>, Error> {
         let here = self.objects.origin();
+        let target = Target { here, takes_replicated: self.receiver.takes_replicated, told };
         let migration = self
             .objects
             .buckets
@@ -192,14 +191,35 @@ impl Sender {
         let mut by_key: BTreeMap<&str, KeyChanges> = BTreeMap::new();
         for event in events {
             let version = Arc::new(event.version.clone());
-            let news = place.told.news(&version, here).into_iter();
-            let news =
-                news.filter(|news| !is_imported(news) && (self.receiver.takes_replicated || news.origin == *here));
+            let news = told.news(&version, here).into_iter();
+            let news = news.filter(|news| !is_imported(news) && target.may_want(&version, news));
             by_key.entry(&event.version.key).or_default().extend(news.map(|news| (version.clone(), news)));
         }
         // A version appears in the feed at its last change but yields its earlier events too, so sort them by time.
         by_key.values_mut().for_each(|news| news.make_contiguous().sort_by_key(|(_, news)| news.at));
-        let mut waiting: Vec<KeyChanges> = by_key.into_values().filter(|news| !news.is_empty()).collect();
+
+        let mut unread: Vec<KeyChanges> = by_key.into_values().filter(|news| !news.is_empty()).collect();
+        let mut waiting = Vec::new();
+        while !unread.is_empty() {
+            let mut reads = Vec::new();
+            for changes in unread.drain(..unread.len().min(KEYS_AT_ONCE)) {
+                reads.push(target.events(&self.objects, &self.bucket.name, changes));
+            }
+            waiting.extend(try_join_all(reads).await?);
+        }
+        waiting.retain(|news: &KeyChanges| !news.is_empty());
+        Ok(waiting)
+    }
+
+    /// Delivers these events until the target has accepted all of them. Returns `false` if it was stopped first.
+    async fn deliver_all(
+        &self,
+        worker: &Worker,
+        mut waiting: Vec<KeyChanges>,
+        place: &mut Place,
+        stop: &CancellationToken,
+    ) -> bool {
+        let here = self.objects.origin();
         let mut pause = PAUSE.0;
         let told = Mutex::new(&mut place.told);
         while !waiting.is_empty() {
