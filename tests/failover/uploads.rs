@@ -166,6 +166,102 @@ async fn an_upload_that_began_before_a_switch_completes_at_the_new_active_site()
     assert_eq!((read.e_tag, read.version_id), (completed.e_tag, completed.version_id));
 }
 
+/// Lists the uploads and folders below `layers/` in pages of one row, or returns the status of the page that failed.
+async fn listed(site: &Site) -> Result<String, u16> {
+    let mut request =
+        without_retries(site).list_multipart_uploads().bucket(BUCKET).prefix("layers/").delimiter("/").max_uploads(1);
+    let mut rows = Vec::new();
+    loop {
+        let page = match request.clone().send().await {
+            Ok(page) => page,
+            failed => return Err(status(failed)),
+        };
+        rows.extend(page.uploads().iter().filter_map(|it| it.key.clone()));
+        rows.extend(page.common_prefixes().iter().filter_map(|it| it.prefix.clone()));
+        if page.is_truncated != Some(true) {
+            return Ok(rows.join(" ").replace("layers/", ""));
+        }
+        request = request.set_key_marker(page.next_key_marker).set_upload_id_marker(page.next_upload_id_marker);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_listing_has_the_uploads_of_every_site_that_answers() {
+    let (sites, _) = shared(&[OneProcess, SeparateRoles, OneProcess]).await;
+    let [fra, ams, waw] = sites.first();
+    assert_eq!(listed(ams).await.as_deref(), Ok(""));
+    for (site, key) in
+        [(fra, "layers/a"), (ams, "layers/a"), (waw, "layers/b"), (fra, "layers/c/1"), (ams, "layers/c/2")]
+    {
+        Upload::begin(site, key).await;
+    }
+    for site in [fra, ams, waw] {
+        assert_eq!(listed(site).await.as_deref(), Ok("a a b c/"), "at {}", site.name);
+    }
+
+    waw.kill().await;
+    assert_eq!(listed(ams).await.as_deref(), Ok("a a c/"));
+    let lookup = without_retries(ams).list_multipart_uploads().bucket(BUCKET).prefix("layers/b");
+    assert_eq!(status(lookup.send().await), 503);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_forced_failover_gives_up_the_open_uploads_of_the_lost_site_but_not_its_completed_ones() {
+    let (sites, _) = shared(&[OneProcess; 2]).await;
+    let [fra, ams] = sites.first();
+    ams.run("failover allow fra", 0).await;
+    fra.run("failover allow ams", 0).await;
+    sites.switch(fra, "fra").await;
+    let open = Upload::begin(fra, "layers/open").await;
+    let done = Upload::begin(fra, "layers/open").await;
+    let completed = done.fill(fra).await.send().await.unwrap();
+    ams.until_has(BUCKET, done.key).await;
+    assert_eq!(listed(ams).await.as_deref(), Ok("open"));
+    ams.s3.list_parts().bucket(BUCKET).key(open.key).upload_id(&open.id).send().await.unwrap();
+
+    // Both uploads have the same key and the same part, so only their IDs tell them apart.
+    let etag = open.part(fra).send().await.unwrap().e_tag;
+    let part = CompletedPart::builder().part_number(1).set_e_tag(etag).build();
+    let parts = CompletedMultipartUpload::builder().parts(part).build();
+    let client = without_retries(ams);
+    let complete = |upload: &Upload| {
+        let request = client.complete_multipart_upload().bucket(BUCKET).key(upload.key).upload_id(&upload.id);
+        request.multipart_upload(parts.clone()).send()
+    };
+
+    fra.kill().await;
+    ams.until_status("fra is down", |report| report.peers.iter().all(|it| !it.is_up)).await;
+    ams.run("failover force --lost fra", 0).await;
+    open.until_answered(ams, 404).await;
+    assert_eq!(status(client.list_parts().bucket(BUCKET).key(open.key).upload_id(&open.id).send().await), 404);
+    assert_eq!(
+        status(client.abort_multipart_upload().bucket(BUCKET).key(open.key).upload_id(&open.id).send().await),
+        404
+    );
+    assert_eq!(status(complete(&open).await), 404);
+    assert_eq!(listed(ams).await.as_deref(), Ok(""));
+    let repeated = complete(&done).await.unwrap();
+    assert_eq!((repeated.e_tag, repeated.version_id), (completed.e_tag, completed.version_id));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_completion_can_be_repeated_at_a_replica_while_its_site_is_unreachable() {
+    let (sites, upload) = shared(&[OneProcess; 2]).await;
+    let [fra, ams] = sites.first();
+    let request = upload.fill(fra).await;
+    let parts = request.get_multipart_upload().clone();
+    let completed = request.send().await.unwrap();
+    ams.until_has(BUCKET, upload.key).await;
+
+    fra.kill().await;
+    let request = without_retries(ams).complete_multipart_upload().bucket(BUCKET).key(upload.key);
+    let repeated = request.upload_id(&upload.id).set_multipart_upload(parts).send().await.unwrap();
+    assert_eq!(repeated.version_id, completed.version_id);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "release: pauses a process"]
 async fn a_forwarded_part_outlasts_a_replicator_that_gets_no_cpu() {

@@ -363,6 +363,7 @@ impl Bound {
             rules: rules.clone(),
             channel: replicator.channel.clone(),
             store: provisioning.clone(),
+            lost: replicator.lost_sites(),
         };
         let uploads = handlers::uploads::routes(uploads.start());
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(sites::serve(replicator.clone()))));

@@ -310,6 +310,11 @@ impl Replicator {
         self
     }
 
+    /// Returns the sites whose multipart uploads a forced failover has given up.
+    pub fn lost_sites(&self) -> operations::remote_uploads::LostSites {
+        operations::remote_uploads::LostSites(self.refill.outages.clone())
+    }
+
     /// Begins a resync at the start, because an operator has said that the site has lost data.
     pub fn declare_loss(&self, loss: outbound::refill::DeclaredLoss) {
         self.refill.declare(loss);

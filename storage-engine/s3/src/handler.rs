@@ -3,7 +3,7 @@ use super::admin::AdminService;
 use super::admin::history::RequestCounter;
 use super::admin::relay::Relay;
 use super::error;
-use super::remote_upload::Transfers;
+use super::remote_upload::{RemoteUploads, Transfers};
 use super::security::access::sender;
 use super::security::audit::watch::Watchers;
 use super::security::auth::RequestLabels;
@@ -51,6 +51,7 @@ pub struct S3Handler {
     pub admin_service: Arc<OnceLock<Arc<dyn AdminService>>>,
     /// The parts that other sites are sending for uploads of this store.
     pub transfers: Arc<Transfers>,
+    pub remote_uploads: Arc<RemoteUploads>,
 }
 
 impl S3Handler {

@@ -96,8 +96,9 @@ pub fn limited_gate(
     let book = Arc::new(KnownRules::new(&objects, accounts.clone()));
     let first_user: Arc<str> = settings.users.first().map_or("isthmus", |user| &user.name).into();
     let relay = admin::relay::Relay::default();
+    let remote_uploads = remote_upload::RemoteUploads::new(objects.clone(), relay.clone());
     let authorizer = Authorizer {
-        remote_uploads: remote_upload::RemoteUploads::new(objects.clone(), relay.clone()),
+        remote_uploads: remote_uploads.clone(),
         accounts: accounts.clone(),
         book: book.clone(),
         objects: objects.clone(),
@@ -121,6 +122,7 @@ pub fn limited_gate(
         watchers: Arc::default(),
         admin_service: Arc::default(),
         transfers: Arc::default(),
+        remote_uploads,
     };
     let audit_bucket = settings.audit_bucket.as_ref().map(|bucket| bucket.name.clone());
     let sharing = bucket::sharing::BucketSharing::new(handler.clone(), audit_bucket.clone());

@@ -11,7 +11,8 @@ use state::{UploadDocument, UploadState};
 use std::collections::BTreeMap;
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::record::{BucketId, Record};
-use storage_model::version::{Encryption, Order};
+use storage_model::version::{Encryption, Order, VersionId};
+use uuid::Uuid;
 
 /// How many uploads are read at once. It is small, because a completed upload lists all of its parts.
 pub(crate) const PAGE_UPLOADS: usize = 32;
@@ -34,6 +35,20 @@ pub struct Upload {
     /// The encryption of all parts of the upload.
     #[serde(skip)]
     pub encryption: Option<Encryption>,
+}
+
+impl Upload {
+    /// Whether the completion of the upload with the ID `upload` has created a version. Release 0.4.0 does not record this.
+    pub fn has_created(upload: &str, version: VersionId) -> bool {
+        Uuid::try_parse(upload).is_ok_and(|upload| upload.as_bytes()[8..] == version.as_bytes()[8..])
+    }
+}
+
+/// Returns the ID of an upload's version. It begins like the `fresh` ID, with the time, and ends with 62 random bits of the
+/// upload's ID. A site that has only the version can therefore recognise a repeated completion.
+pub(crate) fn version_id_of(upload: &str, fresh: Uuid) -> VersionId {
+    let upload = Uuid::try_parse(upload).unwrap_or(fresh);
+    VersionId::from_uuid(Uuid::from_u64_pair(fresh.as_u64_pair().0, upload.as_u64_pair().1))
 }
 
 /// The additional checksum algorithm and type that a multipart upload uses.
@@ -123,4 +138,18 @@ pub(crate) fn part_prefix(upload: &str) -> String {
 
 pub(crate) fn part_key(upload: &str, number: u16) -> String {
     format!("{}{number:05}", part_prefix(upload))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_id_of_a_completed_version_has_its_own_time_and_the_end_of_its_uploads_id() {
+        let upload = "019c12e6a3c97d0e8b5f4a61c7d2e903";
+        let id = version_id_of(upload, Uuid::from_u128(0x019c_12e7_0000_7111_9222_3333_4444_5555));
+        assert_eq!(hex::encode(id.as_bytes()), "019c12e7000071118b5f4a61c7d2e903");
+        assert!(Upload::has_created(upload, id));
+        assert!(!Upload::has_created("019c12e6a3c97d0e8b5f4a61c7d2e904", id) && !Upload::has_created("invalid", id));
+    }
 }

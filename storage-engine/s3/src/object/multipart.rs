@@ -6,7 +6,7 @@ use super::write::{bytes_of, conditions, content_headers, metadata, source, sour
 use super::{acl, encryption, lock, storage_class, tag};
 use crate::bucket::lifecycle;
 use crate::handler::{S3Handler, owner, timestamp, traced};
-use crate::remote_upload::RemoteUpload;
+use crate::remote_upload::{RemoteUpload, UploadPage, UploadQuery};
 use crate::request::checksum::{self, named_checksums, show_checksums};
 use crate::security::access::{sender, write_options};
 use crate::server::budget::{self, Need};
@@ -21,12 +21,11 @@ use s3s::dto::{
     ListPartsInput, ListPartsOutput, MultipartUpload, Owner, Part, Range, UploadPartCopyInput, UploadPartCopyOutput,
     UploadPartInput, UploadPartOutput,
 };
-use s3s::{S3Request, S3Result, s3_error};
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use s3s::{S3Error, S3ErrorCode, S3Request, S3Result, s3_error};
+use std::collections::BTreeSet;
 use storage_object::copies::References;
 use storage_object::site_roles::FailoverRoles;
-use storage_object::{Body, BodyClaims, NewObject, PartRef, Upload, UploadChecksum, UploadedPart};
+use storage_object::{Body, BodyClaims, NewObject, PartRef, Upload, UploadChecksum, UploadedPart, WrittenVersion};
 
 /// The highest part number of a multipart upload, as in S3.
 const PARTS_MAX: u16 = 10_000;
@@ -249,8 +248,9 @@ pub async fn complete(
             input.mpu_object_size.map_or(Ok(()), |stated| size_matches(stated, &parts, &held))?;
         }
     }
-    let (written, arrival) = if let Some(remote) = extensions.get::<RemoteUpload>() {
-        remote.complete(parts, stated, conditions).await?
+    let etags = Vec::from_iter(parts.iter().map(|part| (part.number, part.etag.clone())));
+    let completed = if let Some(remote) = extensions.get::<RemoteUpload>() {
+        remote.complete(parts, stated, conditions).await
     } else {
         let done = handler.objects.operations.complete_upload(
             &input.bucket,
@@ -260,7 +260,14 @@ pub async fn complete(
             stated,
             conditions,
         );
-        (done.await.map_err(|e| handler.fail(e))?, None)
+        done.await.map(|written| (written, None)).map_err(|e| handler.fail(e))
+    };
+    let (written, arrival) = match completed {
+        Ok(completed) => completed,
+        Err(error) => {
+            let upload = [input.bucket.as_str(), input.key.as_str(), input.upload_id.as_str()];
+            (Box::pin(completed_elsewhere(handler, upload, &etags, error)).await?, None)
+        }
     };
     let birth = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
     let expiration = lifecycle::expiration(handler, &input.bucket, &written.version).await;
@@ -288,6 +295,28 @@ pub async fn complete(
         version_id: written.versioned.then(|| written.version.id.to_string()),
         ..body
     })
+}
+
+/// Answers a repeated completion from the replica of its object, if the upload's site cannot. Otherwise it returns `error`.
+async fn completed_elsewhere(
+    handler: &S3Handler,
+    [bucket, key, id]: [&str; 3],
+    etags: &[(u16, String)],
+    error: S3Error,
+) -> S3Result<WrittenVersion> {
+    let is_unreachable = *error.code() == S3ErrorCode::ServiceUnavailable;
+    let is_missing = *error.code() == S3ErrorCode::NoSuchUpload;
+    if !(is_unreachable || is_missing) {
+        return Err(error);
+    }
+    let version = match handler.remote_uploads.replica_of(bucket, key, id, is_unreachable).await {
+        Ok(Some(version)) => version,
+        Err(unread) if is_missing => return Err(unread),
+        _ => return Err(error),
+    };
+    let held = version.birth.iter().flat_map(|birth| &birth.parts).map(|part| (part.number, part.etag.as_str()));
+    let has_same_parts = held.eq(etags.iter().map(|(number, etag)| (*number, etag.as_str())));
+    if has_same_parts { Ok(WrittenVersion { version, versioned: true }) } else { Err(error) }
 }
 
 fn type_matches(stated: Option<&ChecksumType>, held: Option<&UploadChecksum>) -> S3Result<()> {
@@ -393,48 +422,28 @@ pub async fn uploads(handler: &S3Handler, input: ListMultipartUploadsInput) -> S
     let prefix = input.prefix.clone().unwrap_or_default();
     let delimiter = input.delimiter.clone().filter(|d| !d.is_empty());
     budget::reserve(Need::LISTING).await?;
-    let most_rows = usize::try_from(most).unwrap_or_default();
-    let after = (
-        input.key_marker.clone().unwrap_or_default(),
-        input.upload_id_marker.clone().filter(|_| input.key_marker.is_some()),
-    );
-    // Rows in order: an upload by (key, id), or a common prefix for many uploads.
-    let mut rows: BTreeMap<(String, String), Option<Upload>> = BTreeMap::new();
-    let add_row = |upload: Upload| {
-        // One row beyond the page shows that the listing is truncated. No later upload can sort before it.
-        let sorted_by = upload.key.split('\0').next().unwrap_or_default();
-        if rows.len() > most_rows && rows.last_key_value().is_some_and(|((last, _), _)| sorted_by > last.as_str()) {
-            return ControlFlow::Break(());
-        }
-        let cut = delimiter
-            .as_ref()
-            .and_then(|d| Some(prefix.len() + upload.key[prefix.len()..].find(d.as_str())? + d.len()));
-        let (row, held) = match cut {
-            Some(end) => ((upload.key[..end].to_owned(), String::new()), None),
-            None => ((upload.key.clone(), upload.id.clone()), Some(upload)),
-        };
-        let later = match &after {
-            (key, None) => row.0 > *key,
-            (key, Some(id)) => row.0 > *key || row.0 == *key && row.1 > *id,
-        };
-        if later {
-            rows.insert(row, held);
-        }
-        if rows.len() > most_rows + 1 {
-            rows.pop_last();
-        }
-        ControlFlow::Continue(())
+    let rows_max = usize::try_from(most).unwrap_or_default();
+    let query = UploadQuery {
+        prefix: prefix.clone(),
+        delimiter,
+        key_marker: input.key_marker.clone().unwrap_or_default(),
+        upload_id_marker: input.upload_id_marker.clone().filter(|_| input.key_marker.is_some()),
+        rows_max,
     };
-    handler
-        .objects
-        .operations
-        .visit_uploads(&input.bucket, &prefix, &after.0, add_row)
-        .await
-        .map_err(|e| handler.unread(e))?;
-    let is_truncated = rows.len() > most_rows && most > 0;
-    let shown: Vec<_> = rows.into_iter().take(most_rows).collect();
+
+    let mut page = UploadPage::new(&query);
+    let visit = |upload: Upload| page.visit(upload);
+    let scanned = handler.objects.operations.visit_uploads(&input.bucket, &prefix, &query.key_marker, visit).await;
+    scanned.map_err(|e| handler.unread(e))?;
+    if handler.accounts.has_members() {
+        Box::pin(handler.remote_uploads.list(&input.bucket, &mut page)).await?;
+    }
+
+    let is_truncated = page.rows.len() > rows_max && most > 0;
+    let shown: Vec<_> = page.rows.into_iter().take(rows_max).collect();
     let last = shown.last().map(|(row, _)| row.clone()).filter(|_| is_truncated);
-    let prefixes: Vec<String> = shown.iter().filter(|(_, u)| u.is_none()).map(|((p, _), _)| p.clone()).collect();
+    let prefixes: Vec<String> =
+        shown.iter().filter(|((_, id), _)| id.is_empty()).map(|((p, _), _)| p.clone()).collect();
     let rules = handler.rules(&input.bucket).await?;
     let by = |u: &Upload| u.initiator.clone().unwrap_or_else(|| handler.owner_of(&rules).to_owned());
     let upload = |u: &Upload| MultipartUpload {
@@ -460,6 +469,6 @@ pub async fn uploads(handler: &S3Handler, input: ListMultipartUploadsInput) -> S
         prefix: Some(names.write(&prefix)),
         request_charged: None,
         upload_id_marker: Some(printable(&input.upload_id_marker.unwrap_or_default())),
-        uploads: Some(shown.iter().filter_map(|(_, u)| u.as_ref()).map(upload).collect()),
+        uploads: Some(shown.iter().filter(|((_, id), _)| !id.is_empty()).map(|(_, u)| upload(u)).collect()),
     })
 }

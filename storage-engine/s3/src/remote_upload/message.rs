@@ -1,8 +1,10 @@
 //! The JSON messages about an upload at another site. Replicators read only what they need to route and authorize them.
+use super::page::UploadQuery;
 use hyper::StatusCode;
 use s3s::{S3Error, S3ErrorCode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use storage_drive::entropy;
 use storage_object::{Conditions, PartRef, Upload, UploadedPart};
 
 /// The operation of the private API with which a replicator delivers another site's request.
@@ -10,18 +12,22 @@ pub const OPERATION: &str = "RemoteUpload";
 /// The replicator's route that takes a [`Request`], and returns the ID of the site that answered and its [`Reply`], or null if
 /// no site has the upload.
 pub const PATH: &str = "/remote-upload";
+/// The replicator's route that takes the [`Request`] of a listing, and returns the [`Reply`] of each site that may have uploads.
+pub const LIST_PATH: &str = "/remote-upload/list";
 
 /// Checksums in base64, by lower-case algorithm name.
 pub(super) type Checksums = BTreeMap<String, String>;
 
 /// One step of a call. It has no `Debug`, because it can hold an SSE-C key.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Request {
     /// The ID of the upload's site, or `None` to search for it.
     pub site: Option<String>,
     pub bucket: String,
+    /// The upload's key, or the prefix of a listing.
     pub key: String,
-    pub(super) upload: String,
+    /// The upload's ID, which is empty for a listing.
+    pub upload: String,
     pub(super) step: Step,
 }
 
@@ -30,11 +36,46 @@ impl Request {
     pub fn is_chunk(&self) -> bool {
         matches!(self.step, Step::Chunk { .. })
     }
+
+    /// Whether this asks for a page of uploads.
+    pub fn is_listing(&self) -> bool {
+        matches!(self.step, Step::List { .. })
+    }
+
+    /// Returns the scope of a listing, or `None` for any other request.
+    pub fn scope_mut(&mut self) -> Option<&mut ListScope> {
+        match &mut self.step {
+            Step::List { scope, .. } => Some(scope),
+            _ => None,
+        }
+    }
 }
 
-#[derive(Serialize, Deserialize)]
+/// The uploads that one site may list for another. The replicators fill it in.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct ListScope {
+    /// The key prefixes whose uploads the answering site shares with the calling one.
+    pub prefixes: Vec<String>,
+    /// The uploads that began up to this time, in Unix milliseconds, were given up in a forced failover.
+    pub lost_until_millis: Option<u64>,
+}
+
+impl ListScope {
+    pub(super) fn has(&self, upload: &Upload) -> bool {
+        self.prefixes.iter().any(|prefix| upload.key.starts_with(prefix))
+            && self.lost_until_millis.is_none_or(|until| began_after(&upload.id, until))
+    }
+}
+
+/// Whether the upload with this ID began after a time in Unix milliseconds.
+pub fn began_after(upload: &str, millis: u64) -> bool {
+    uuid::Uuid::try_parse(upload).ok().and_then(entropy::millis_of).is_some_and(|began| began > millis)
+}
+
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Step {
     Find,
+    List { query: UploadQuery, scope: ListScope },
     BeginPart { transfer: u64, part: PartHead },
     Chunk { transfer: u64, chunk: Chunk },
     CancelPart { transfer: u64 },
@@ -44,7 +85,7 @@ pub(super) enum Step {
 }
 
 /// The values that the client has declared for a part, which the upload's site verifies.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct PartHead {
     pub number: u16,
     pub size_bytes: Option<u64>,
@@ -54,7 +95,7 @@ pub(super) struct PartHead {
     pub customer_key: Option<[u8; 32]>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Chunk {
     /// The position among the chunks of the part, counted from 0.
     pub sequence: u32,
@@ -69,6 +110,11 @@ pub(super) struct Chunk {
 pub struct Reply(pub(super) Outcome);
 
 impl Reply {
+    /// Stands for the reply of a site that could not be asked.
+    pub fn missing(why: impl std::fmt::Display) -> Reply {
+        Reply(unlisted(why).into())
+    }
+
     /// Whether a search has found the upload at this site, or `None` if the site could not tell.
     pub fn is_found(&self) -> Option<bool> {
         match self.0 {
@@ -91,6 +137,8 @@ pub(super) enum Outcome {
     Part { part: UploadedPart, is_encrypted: bool, master_key: Option<String> },
     /// The upload and the parts that it has so far.
     Parts { upload: Upload, parts: Vec<UploadedPart> },
+    /// One upload for each row of the site's own page.
+    Listed { uploads: Vec<Upload> },
     /// `version` is the binary encoding of the new version, in base64.
     Completed { version: String, is_standby: bool },
     /// The S3 error for the client.
@@ -118,6 +166,11 @@ impl Outcome {
         error.set_status_code(StatusCode::from_u16(status.clamp(400, 599)).unwrap_or(StatusCode::BAD_GATEWAY));
         error
     }
+}
+
+pub(super) fn unlisted(why: impl std::fmt::Display) -> S3Error {
+    let message = format!("Another site may have multipart uploads to list, but {why}. Try again.");
+    S3Error::with_message(S3ErrorCode::ServiceUnavailable, message)
 }
 
 pub(super) fn unavailable(why: impl std::fmt::Display) -> S3Error {

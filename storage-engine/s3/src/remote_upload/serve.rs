@@ -3,6 +3,7 @@
 //! A standby executes them too, so that an upload survives a planned switch. The calling site then acknowledges the completion
 //! only once it has the object.
 use super::message::{Outcome, Reply, Request, Step};
+use super::page::UploadPage;
 use crate::error;
 use crate::handler::S3Handler;
 use crate::provision::Provisioner;
@@ -11,8 +12,9 @@ use base64::prelude::BASE64_STANDARD;
 use futures::future::BoxFuture;
 use hyper::StatusCode;
 use s3s::S3Result;
+use std::ops::ControlFlow;
 use storage_object::site_roles::Role;
-use storage_object::{Destination, Error};
+use storage_object::{Destination, Error, Upload};
 
 impl Provisioner {
     /// Answers a request of a site that shares accounts and the bucket with this one.
@@ -30,6 +32,17 @@ async fn execute(handler: &S3Handler, request: Request) -> S3Result<Outcome> {
             Err(Error::NoSuchUpload | Error::NoSuchBucket(_)) => Ok(Outcome::Absent),
             Err(error) => Err(handler.unread(error)),
         },
+        Step::List { query, scope } => {
+            let mut page = UploadPage::new(&query);
+            let visit = |it: Upload| if scope.has(&it) { page.visit(it) } else { ControlFlow::Continue(()) };
+            let scanned = objects.operations.visit_uploads(&bucket, &query.prefix, &query.key_marker, visit).await;
+            match scanned {
+                Ok(()) | Err(Error::NoSuchBucket(_)) => {
+                    Ok(Outcome::Listed { uploads: page.rows.into_values().collect() })
+                }
+                Err(error) => Err(handler.unread(error)),
+            }
+        }
         Step::BeginPart { transfer, part } => {
             check_writable(handler, &bucket)?;
             transfers.begin(handler.clone(), transfer, [bucket, key, upload], part).map(|()| Outcome::Done)

@@ -527,7 +527,7 @@ impl Authorizer {
             "UploadPart" | "UploadPartCopy" | "CompleteMultipartUpload" | "AbortMultipartUpload" | "ListParts"
         ) && let (Some(bucket), Some(key), Some(id)) = (&target.bucket, &target.key, target.query.get("uploadId"))
             && self.accounts.has_members()
-            && let Some(remote) = self.remote_uploads.locate(bucket, key, id).await?
+            && let Some(remote) = self.remote_uploads.locate(operation, bucket, key, id).await?
         {
             context.extensions_mut().insert(remote);
         }

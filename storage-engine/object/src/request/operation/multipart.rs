@@ -30,7 +30,7 @@ use crate::metadata::upload::size::check_object_size;
 use crate::metadata::upload::state::{UploadDocument, UploadState};
 use crate::metadata::upload::{
     PAGE_UPLOADS, PartRef, Upload, UploadChecksum, is_made, part_documents, part_key, parts_with, read_upload,
-    upload_key, upload_prefix,
+    upload_key, upload_prefix, version_id_of,
 };
 use crate::pool::KeyHash;
 use crate::request::coordination::{Admitted, Change, Expected};
@@ -401,7 +401,7 @@ impl Operations {
         let above = records.iter().map(|r| r.version.max_hlc()).max().unwrap_or(Hlc::ZERO);
         let hlc = self.sets.clock.stamp(above);
         let version_id = match bucket.versioning {
-            Versioning::Enabled => VersionId::from_uuid(entropy::id_at(hlc.millis())),
+            Versioning::Enabled => version_id_of(&upload.id, entropy::id_at(hlc.millis())),
             Versioning::Unversioned | Versioning::Suspended => VersionId::NULL,
         };
         let order = Order { hlc, origin: self.system.origin.clone(), version_id };
