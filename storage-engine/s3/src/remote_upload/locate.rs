@@ -99,8 +99,8 @@ impl RemoteUploads {
     /// Adds the uploads of the other sites to a page.
     ///
     /// # Errors
-    /// 503 if a site does not answer and the page is empty, because a client would conclude that its upload is gone. A page with
-    /// rows is returned without that site's uploads, so that the clients of the others can continue.
+    /// 503 if a site does not answer and a search by prefix finds nothing, because a client would conclude that its upload is gone.
+    /// Any other page is returned without that site's uploads, so that clean-up jobs and the clients of the others can continue.
     pub async fn list(&self, bucket: &str, page: &mut UploadPage<'_>) -> S3Result<()> {
         if self.objects.feed.destinations(bucket).await.map_err(|e| error::from_object(e, false))?.is_none() {
             return Ok(());
@@ -121,8 +121,9 @@ impl RemoteUploads {
                 other => failure = Some(other.into_error()),
             }
         }
+        let has_searched_in_vain = page.rows.is_empty() && !page.query.prefix.is_empty();
         match failure {
-            Some(error) if page.rows.is_empty() => Err(error),
+            Some(error) if has_searched_in_vain => Err(error),
             _ => Ok(()),
         }
     }
