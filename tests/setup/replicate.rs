@@ -29,6 +29,12 @@ async fn an_existing_bucket_is_shared_only_after_a_command_at_each_site() {
         assert!(!is_versioned(&fra, bucket).await && !is_versioned(&ams, bucket).await);
         assert_contains(&pair.output("fra", "status"), &["CONSENT", second]);
 
+        if flag == "--with" {
+            let conflict = pair.run("ams", second, 64);
+            assert_contains(&conflict, &["no common past"]);
+            assert_eq!(pair.manifests(), before);
+            assert_contains(&pair.run("ams", last_command(&conflict), 0), &["allowed to merge"]);
+        }
         assert_contains(&pair.run("ams", second, 0), &[verdict]);
         assert!(has(&ams, bucket, "of-fra").await, "it had arrived when the command ended");
         assert_eq!(has(&fra, bucket, "of-ams").await, flag == "--with");

@@ -192,6 +192,9 @@ pub struct ResolvedBucket {
     pub bucket: String,
     /// The peer with whose bucket it was merged. It is absent if the bucket's deletion was undone.
     pub merged_with: Option<String>,
+    /// Whether the buckets merge only when the refused `isthmus replicate` is repeated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_replicate: bool,
 }
 
 /// The team to which a bucket belongs. The class and the namespace are absent for an ordinary bucket.

@@ -272,7 +272,14 @@ impl Bucket {
         query.extend(merge_with.as_deref().map(|peer| ("merge_with", peer)));
         let resolved =
             call(&self.request.socket, api::RESOLVE_BUCKET).through(&self.remote).query(&query).send().await?;
-        Ok(self.done(&resolved.merged_with.map_or("kept".into(), |peer| format!("merged with the one at {peer}"))))
+        let outcome = match resolved.merged_with {
+            Some(peer) if resolved.awaits_replicate => {
+                format!("allowed to merge with the one at {peer}; repeat the `isthmus replicate` command")
+            }
+            Some(peer) => format!("merged with the one at {peer}"),
+            None => "kept".into(),
+        };
+        Ok(self.done(&outcome))
     }
 
     async fn assign(&self, class: &str, namespace: &str) -> Result<u8, Error> {

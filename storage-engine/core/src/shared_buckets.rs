@@ -12,6 +12,7 @@ pub mod merge;
 pub mod notice;
 pub mod preview;
 mod request;
+pub mod sample;
 pub mod scope;
 pub mod standing;
 pub mod stream;

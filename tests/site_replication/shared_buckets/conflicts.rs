@@ -120,6 +120,53 @@ async fn buckets_of_one_name_merge_only_if_they_have_the_same_owner() {
 }
 
 #[tokio::test]
+async fn unrelated_buckets_with_objects_merge_only_on_request() {
+    let (fra, ams) = pair().await;
+    for store in [&fra, &ams] {
+        store.create().await;
+        store.put().await;
+    }
+    exchange(&fra, &ams).await;
+    for (store, peer) in [(&fra, &ams), (&ams, &fra)] {
+        store.expect(peer, Conflict, "no common past").await;
+        assert_eq!(store.cleared(peer).await, None);
+    }
+
+    ams.resolve(Some("fra")).await.unwrap();
+    exchange(&fra, &ams).await;
+    fra.expect(&ams, InSync, "").await;
+}
+
+#[tokio::test]
+async fn an_empty_bucket_does_not_connect_two_unrelated_ones() {
+    let (fra, ams) = pair().await;
+    let waw = Store::open("waw", |_| {}).await;
+    for store in [&fra, &ams, &waw] {
+        store.create().await;
+    }
+    fra.put().await;
+    waw.put().await;
+    exchange(&fra, &ams).await;
+    exchange(&ams, &waw).await;
+    ams.expect(&fra, InSync, "").await;
+    waw.expect(&ams, Conflict, "no common past").await;
+}
+
+#[tokio::test]
+async fn a_bucket_that_is_written_on_new_drives_joins_its_former_copy() {
+    let (fra, ams) = pair().await;
+    ams.create().await;
+    ams.put().await;
+    exchange(&fra, &ams).await;
+
+    let fra = Store::open("fra", |_| {}).await;
+    fra.create().await;
+    fra.put().await;
+    exchange(&fra, &ams).await;
+    fra.expect(&ams, InSync, "").await;
+}
+
+#[tokio::test]
 async fn a_configured_bucket_on_new_drives_gets_its_settings_back_and_bindings_outlast_a_restart() {
     let configure = |it: &mut Settings| it.buckets = vec![BucketSettings { name: BUCKET.into(), ..Default::default() }];
     let (fra, ams) = (Store::open("fra", configure).await, Store::open("ams", configure).await);

@@ -222,7 +222,7 @@ impl Simulation {
         let stored = &self.sites[site].drives[name];
         let (mut ours, theirs) = (self.notice(site, name), self.sites[site].exchanges[&peer].theirs(NAMES[name])?);
         ours.consent.sends |= self.bug == Some(Bug::ArchiveTakesExpiry);
-        let usage = Usage { is_empty: stored.objects.is_empty(), is_bound: stored.is_bound };
+        let usage = Usage { is_empty: stored.objects.is_empty(), is_bound: stored.is_bound, ..Usage::default() };
         match (self.bug, merge::next_step(&ours, theirs, usage)) {
             (Some(Bug::DeletesWithoutLooking), Some(Step::Refuse(Obstacle::HoldsData))) => Some(Step::Delete),
             (Some(Bug::AbsenceIsDeletion), None) if theirs.bucket.is_none() && usage.is_bound => Some(Step::Delete),

@@ -136,7 +136,10 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
             call.objects.buckets.bucket_to_read(&bucket).await?;
             let request = shared_buckets::Request::Resolve { bucket: bucket.clone(), merge_with: merge_with.clone() };
             match call.provisioner.share_buckets(request).await? {
-                shared_buckets::Response::Done => to_json(&ResolvedBucket { bucket, merged_with: merge_with }),
+                response @ (shared_buckets::Response::Done | shared_buckets::Response::MergeAllowed) => {
+                    let awaits_replicate = matches!(response, shared_buckets::Response::MergeAllowed);
+                    to_json(&ResolvedBucket { bucket, merged_with: merge_with, awaits_replicate })
+                }
                 _ => Err(ApiError::new(
                     ErrorCode::ReplicatorUnavailable,
                     "the replicator has not started site replication",

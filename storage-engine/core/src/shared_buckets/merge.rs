@@ -25,6 +25,8 @@ pub struct Usage {
     pub is_empty: bool,
     /// Whether the bucket is bound to some peer's bucket, so that replicas may be in flight to it.
     pub is_bound: bool,
+    /// Whether the bucket or one of its copies may hold objects, and no common past with the peer's bucket is known.
+    pub has_unrelated_objects: bool,
 }
 
 /// Returns the next change, if any. The `unmatched` users in `theirs` must be those of the local site.
@@ -64,7 +66,10 @@ pub fn next_step(ours: &Notice, theirs: &Notice, usage: Usage) -> Option<Step> {
     let was_revived = |bucket: &SharedBucket| bucket.ids.values().any(|generation| *generation > 0);
     // If either bucket was revived, or tombstones may have been dropped, one may be a predecessor of the other.
     let are_independent = !was_revived(own) && !was_revived(offered) && tombstones.len() < TOMBSTONES_MAX;
-    if differences.is_empty() && are_independent {
+    // Of two unrelated buckets, only an empty one takes the first step, and the other then finds its own ID at the peer. One-way
+    // replication into an existing bucket is fan-in, which the receiving site has asked for.
+    let would_mix = usage.has_unrelated_objects && ours.agreed(theirs).sends;
+    if differences.is_empty() && are_independent && !would_mix {
         return Some(Step::Write(join(own, offered, &takes)));
     }
     // An unused bucket, such as one that the configuration created on new drives, becomes a copy of the peer's. It gives

@@ -1,5 +1,6 @@
 //! [`Notice`]: the state of one bucket name that a store sends to a peer, and what the notices of two stores allow.
 use super::entry::{Generations, Setting, SharedBucket, includes};
+use super::sample::Sample;
 use super::scope::Rejection;
 use crate::recovery_window::keep::KeepSetting;
 use serde::{Deserialize, Serialize};
@@ -27,7 +28,7 @@ impl Consent {
 pub enum Obstacle {
     /// The bucket was deleted elsewhere, but is not empty here.
     HoldsData,
-    /// The peer's bucket is another bucket, with these differences.
+    /// The peer's bucket is another bucket, with these differences. Without any, their objects or their past keep them apart.
     Unrelated(BTreeSet<Setting>),
     /// The store refuses a setting, for this reason.
     CannotApply(String),
@@ -66,6 +67,9 @@ pub struct Notice {
     /// What the bucket keeps. A difference is merged, and is never a conflict. External stores and earlier releases send none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<KeepSetting>,
+    /// What the bucket holds, while only its objects keep it apart from some peer's bucket of the same name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sample: Option<Sample>,
 }
 
 impl Notice {

@@ -1,6 +1,7 @@
 //! The requests of a replicator to its store, and their responses. They travel as JSON, so no name may change.
 use super::flows::Flows;
 use super::preview::{ProposedWindows, WindowEffect};
+use super::sample::Sample;
 use super::scope::Scope;
 use super::stream::Message;
 use crate::recovery_window::{Effective, Overrides, Window, Windows};
@@ -60,6 +61,9 @@ pub enum Request {
     MergeOffer { bucket: String, terms: Terms, offer: Offer },
     /// Ends the lengths of a bucket's window that have come from peers. An older store has none, and refuses it.
     ClearLengths { bucket: String },
+    /// Returns the [`Response::Sample`] of a bucket that is about to get two-way rules with a peer, or [`Response::Done`] if an
+    /// operator wants it merged with the peer's. An older store refuses it.
+    Sample { bucket: String, peer: String },
 }
 
 /// The response to a [`Request`].
@@ -75,6 +79,9 @@ pub enum Response {
     Buckets(Vec<String>),
     Effects(Vec<WindowEffect>),
     Settings(Effective),
+    Sample(Sample),
+    /// The answer to [`Request::Resolve`] for a bucket that is merged by the next `isthmus replicate`.
+    MergeAllowed,
     /// `is_idle` says that the offer is empty, and that the bucket neither has nor expects restrictions from other sites.
     Offer {
         revision: u64,

@@ -104,14 +104,20 @@ pub fn state(
                 return Some((Conflict, message));
             }
             let differences = setting_names(here.union(&there));
-            let cause = if differences.is_empty() { "their history" } else { &differences };
-            let command = if agreed.receives {
+            let cause = if differences.is_empty() {
+                "they have no common past".to_owned()
+            } else {
+                format!("they differ in {differences}")
+            };
+            // A site on an external store, which tells nothing of what it keeps, cannot run the command.
+            let leaves_it_to_peer = ours.keep.is_none() && theirs.keep.is_some() && agreed.sends;
+            let command = if agreed.receives && !leaves_it_to_peer {
                 format!("`{resolve} --merge-with {peer}`")
             } else {
                 format!("`{resolve} --merge-with {own_site}` at {peer}")
             };
             let remedy = format!("exclude or remove one of them, or merge their objects with {command}");
-            Some((Conflict, format!("{peer} has another bucket of this name, and they differ in {cause}; {remedy}")))
+            Some((Conflict, format!("{peer} has another bucket of this name, and {cause}; {remedy}")))
         }
         (Some(_), None) if agreed.sends => unconfirmed("the bucket"),
         (Some(_), None) => Some((Declined, format!("{peer} does not have the bucket, and does not receive it"))),

@@ -12,6 +12,7 @@ mod expiry;
 mod follow;
 mod leftovers;
 mod local;
+mod namesakes;
 mod offers;
 mod preview;
 mod rounds;
@@ -82,6 +83,12 @@ impl BucketSharing {
             Request::Offer { bucket, terms, unless } => offers::offer(&self.rounds, &bucket, &terms, unless).await,
             Request::MergeOffer { bucket, terms, offer } => {
                 Box::pin(offers::merge(&self.rounds, &bucket, &terms, offer)).await
+            }
+            Request::Sample { bucket, peer } => Box::pin(namesakes::propose(&self.rounds, bucket, peer)).await,
+            Request::Resolve { bucket, merge_with: Some(peer) }
+                if namesakes::allow_merge(&self.rounds, &bucket, &peer) =>
+            {
+                Ok(Response::MergeAllowed)
             }
             _ if !self.rounds.state.lock().is_configured => Ok(Response::Unconfigured),
             Request::Settings { bucket } => {

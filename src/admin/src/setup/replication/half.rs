@@ -13,6 +13,7 @@ use isthmus_backend::ProvisionRequest;
 use isthmus_drill::is_canary;
 use isthmus_rule::site_replication::{is_generated, members_and_class_peers};
 use isthmus_rule::{GRANTS_MAX, Grant, PeerDoc, RULES_MAX};
+use storage_core::shared_buckets::sample::Sample;
 use storage_core::shared_buckets::{BucketState, Request, Response};
 use storage_object::bucket::name;
 use storage_s3::provision::settings::{BucketChange, BucketSettings};
@@ -61,7 +62,7 @@ impl Half<'_> {
         let has_lock = bucket.as_ref().is_some_and(|bucket| bucket.object_lock);
         let rules = side::rules(&local.rules.borrow(), (&site.name, &peer.name), (name, has_lock), &links);
         let is_suspended = site.suspend || peer.suspend;
-        Ok(Side { bucket, grant, rules, consent, is_suspended, read_millis })
+        Ok(Side { bucket, grant, rules, consent, is_suspended, read_millis, sample: None })
     }
 
     /// Checks that replication with the peer is not suspended.
@@ -101,6 +102,40 @@ impl Half<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns what the bucket holds, or `None` if it may be merged with the peer's or the store cannot tell.
+    pub async fn sample(&self) -> Result<Option<Sample>, Error> {
+        let Some(store) = self.local.provisioning.as_ref() else { return Ok(None) };
+        match store.share_buckets(Request::Sample { bucket: self.bucket.into(), peer: self.peer.name.clone() }).await {
+            Ok(Some(Response::Sample(sample))) => Ok(Some(sample)),
+            // An older store does not know the request.
+            Ok(_) | Err(isthmus_backend::Error::Invalid(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Checks that two-way rules would not mix the objects of unrelated buckets.
+    ///
+    /// # Errors
+    /// Both buckets hold objects, and they have no common past.
+    pub async fn check_related(&self, here: &Side, there: &Side) -> Result<(), Error> {
+        let Some(theirs) = &there.sample else { return Ok(()) };
+        let already_replicates = here.sends() || there.sends();
+        if here.bucket.is_none() || theirs.is_empty() || already_replicates {
+            return Ok(());
+        }
+
+        let Some(own) = self.sample().await? else { return Ok(()) };
+        if own.is_empty() || own.is_related_to(theirs) {
+            return Ok(());
+        }
+        let (bucket, peer) = (self.bucket, &self.peer.name);
+        Err(Error::Conflict(format!(
+            "bucket {bucket} is in conflict with {peer}: both sites hold objects in it, and the two buckets have no common \
+             past. A merge cannot be undone. To merge them, run the following here, and then repeat this command.\n\n\
+             isthmus bucket resolve {bucket} --merge-with {peer}"
+        )))
     }
 
     /// Checks that the bucket is not reserved for internal use.

@@ -37,6 +37,10 @@ impl Replication<'_> {
             }
         }
 
+        if side.consent.as_ref().is_some_and(|consent| consent.send && consent.receive) && !side.sends() {
+            side.sample = half.sample().await?;
+        }
+
         let is_shared = side.is_shared();
         let offered = side.consent.clone().filter(|consent| consent.send && !side.is_suspended).unwrap_or_default();
         side.bucket = side.bucket.map(|settings| with_texts(&settings, &offered.copy));

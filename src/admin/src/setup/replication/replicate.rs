@@ -61,6 +61,12 @@ impl Replication<'_> {
             self.buckets_without_window().await?;
         }
         let state = self.read_back(bucket, peer).await?;
+        if terms.send
+            && terms.receive
+            && let Some(there) = state.there.side()
+        {
+            half.check_related(&state.here, there).await?;
+        }
         let mut command = Command { history_days, recovery_days, ..Command::new(half, terms, &state)? };
         // The window comes before the consent, with which the peer can begin to send deletes.
         if let Some(days) = recovery_days {

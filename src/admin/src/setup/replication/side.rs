@@ -8,6 +8,7 @@ use isthmus_report::{ConditionReport, ReasonCode};
 use isthmus_rule::{Destination, PeerDoc, Resources, Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage_core::shared_buckets::sample::Sample;
 use storage_s3::provision::settings::BucketSettings;
 
 /// The state of a bucket's replication at one site. It is sent to the peer, so every field has a default.
@@ -26,6 +27,10 @@ pub struct Side {
     pub is_suspended: bool,
     /// The time at which this state was read, in Unix milliseconds by that site's clock.
     pub read_millis: u64,
+    /// What the bucket holds, while a two-way command waits for the peer and nobody has asked for a merge.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub sample: Option<Sample>,
 }
 
 /// The state of an inbound grant, which lets a peer write to a bucket.

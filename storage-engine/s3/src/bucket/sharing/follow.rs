@@ -1,7 +1,7 @@
 //! Brings one bucket name up to date with all peers, and resolves its conflicts for an operator.
 use super::local::{self, Local};
-use super::values;
 use super::write::Change;
+use super::{namesakes, values};
 use crate::bucket::setting;
 use crate::handler::S3Handler;
 use anyhow::{Context, bail, ensure};
@@ -13,6 +13,7 @@ use storage_core::seal::KeyError;
 use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
 use storage_core::shared_buckets::merge::{self, Step, Usage};
 use storage_core::shared_buckets::notice::{Consent, Notice, Obstacle};
+use storage_core::shared_buckets::sample::Sample;
 use storage_core::shared_buckets::scope::{self, Rejection, Scope};
 use storage_core::shared_buckets::{Effective, Flows, KeepSetting, Lengths, Source, Subject, Windows};
 use storage_core::team_buckets::{ClassTerms, Classes};
@@ -37,6 +38,10 @@ pub struct Case {
     pub receives_reports: bool,
     /// The local IDs in the name's bindings.
     pub bound_ids: Vec<String>,
+    /// What the bucket holds, if that decides about a merge in this round.
+    pub sample: Option<Sample>,
+    /// The sample that an earlier round has given the peers.
+    pub published_sample: Option<Sample>,
 }
 
 /// The state of one bucket name at one peer during a round.
@@ -48,6 +53,8 @@ pub struct PeerCase {
     pub scope: Option<Arc<Scope>>,
     pub rejection: Option<Rejection>,
     pub theirs: Option<Arc<Notice>>,
+    /// Whether the local bucket has a binding by which it receives objects from the peer.
+    pub is_source: bool,
     /// When the recovery window of the peer's bucket began.
     pub window_start: Option<Hlc>,
     pub obstacle: Option<Obstacle>,
@@ -72,6 +79,7 @@ impl Case {
         let class = scope.class.as_ref().map(|class| class.name.clone());
         let obstacle = peer.obstacle.clone();
         let mut notice = Notice { consent: scope.consent(), skipped, class, obstacle, ..self.local.notice.clone() };
+        notice.sample = self.sample.clone().filter(|_| scope.sends);
         // A peer's claim cannot make the bucket public against the local claim or class.
         let offered = peer.theirs.as_ref().and_then(|theirs| theirs.bucket.as_ref());
         let decides =
@@ -285,13 +293,21 @@ impl Case {
     /// Applies the next change that the local bucket needs, and returns whether there was one.
     async fn apply_next_change(&mut self, handler: &S3Handler) -> Result<bool, Error> {
         let local = self.local.clone();
+        self.sample = None;
         for index in 0..self.peers.len() {
             self.peers[index].obstacle = None;
             let peer = &self.peers[index];
             let Some(theirs) = &peer.theirs else { continue };
             let (ours, theirs) = (self.notice(peer), local::translated(handler, theirs));
-            let usage = Usage { is_empty: false, is_bound: self.bound_ids.contains(&ours.local_id) };
+            let is_bound = self.bound_ids.contains(&ours.local_id);
+            let mut usage = Usage { is_empty: false, is_bound, has_unrelated_objects: true };
             let mut step = merge::next_step(&ours, &theirs, usage);
+            if matches!(&step, Some(Step::Refuse(Obstacle::Unrelated(differences))) if differences.is_empty()) {
+                let sample = Box::pin(namesakes::sample_to_publish(handler, self)).await?;
+                usage.has_unrelated_objects = namesakes::has_unrelated_objects(self, peer, &sample);
+                step = merge::next_step(&ours, &theirs, usage);
+                self.sample = Some(sample);
+            }
             let is_empty = match step {
                 // As at the deleting site, incomplete uploads go with the bucket.
                 Some(Step::Refuse(Obstacle::HoldsData)) if local.is_recoverable() => {

@@ -298,12 +298,19 @@ impl Rounds {
             name: name.clone(),
             scopes: peer.scopes.clone(),
             theirs: peer.exchange.theirs(&bucket).cloned(),
+            is_source: peer.bindings.get(&bucket).is_some_and(|it| it.receives && it.local_id == local.notice.local_id),
             window_start: peer.exchange.their_window_start(&bucket),
             ..PeerCase::default()
         };
+        let peers = state.peers.iter().map(of_peer).collect();
+        let published = state.peers.values().filter_map(|peer| peer.exchange.ours(&bucket));
+        let published_sample =
+            published.filter(|it| it.local_id == local.notice.local_id).find_map(|it| it.sample.clone());
         let mut case = Case {
             local,
-            peers: state.peers.iter().map(of_peer).collect(),
+            peers,
+            sample: None,
+            published_sample,
             windows: state.windows.clone(),
             flows: state.flows.clone(),
             classes: state.classes.clone().unwrap_or_default(),

@@ -3,6 +3,7 @@ use super::bindings::{Bindings, page_of};
 use super::follow::Case;
 use super::leftovers::{Asked, Sweep};
 use super::local::Local;
+use super::namesakes::Proposal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use tokio::time::Instant;
 
 /// The delay before a bucket name is tried again after an error.
 const RETRY: Duration = Duration::from_secs(2);
-/// How often the store checks whether a deleted bucket has become empty, or a missing master key has appeared.
+/// How often the store checks whether a deleted or conflicting bucket has become empty, or a missing master key has appeared.
 const RECHECK: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -47,6 +48,8 @@ pub struct State {
     pub unsaved_selection: Option<Vec<Scope>>,
     /// The buckets that receive inventory reports.
     pub report_buckets: BTreeSet<String>,
+    /// The buckets that `isthmus replicate` has compared with a peer's, by the names of the bucket and the peer.
+    pub proposals: BTreeMap<(String, String), Proposal>,
 }
 
 #[derive(Default)]
@@ -167,7 +170,7 @@ impl State {
             }
             peer.bindings.extend(binding.map(|binding| (name.clone(), binding)));
             self.revision += u64::from(peer.report(name, state, now_millis));
-            if matches!(found.obstacle, Some(Obstacle::HoldsData | Obstacle::CannotApply(_) | Obstacle::LacksKey(_))) {
+            if found.obstacle.is_some() {
                 self.read_at.insert(name.clone(), Instant::now() + storage_core::clock::poll_interval(RECHECK));
             }
         }

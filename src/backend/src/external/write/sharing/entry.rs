@@ -80,7 +80,9 @@ impl Entry {
     async fn follow_peer(&mut self, at: At<'_>, view: &View, must_read: &mut bool) -> Result<Option<Obstacle>, Error> {
         let (store, name) = at;
         let theirs = view.theirs.clone().unwrap_or_default();
-        let usage = Usage { is_empty: false, is_bound: !self.bindings.is_empty() };
+        // Only a site on the bundled store, which says what it keeps, can end a conflict with `isthmus bucket resolve`.
+        let has_unrelated_objects = theirs.keep.is_some() && !self.bindings.contains_key(&view.peer);
+        let usage = Usage { is_empty: false, is_bound: !self.bindings.is_empty(), has_unrelated_objects };
         // Reading before a change keeps the peer from overwriting a setting that has not been noticed yet.
         if *must_read || next_step(&self.notice_for(view), &theirs, usage).is_some() {
             self.read(at).await?;
@@ -90,7 +92,8 @@ impl Entry {
             let ours = self.notice_for(view);
             let is_empty = matches!(next_step(&ours, &theirs, usage), Some(Step::Refuse(_)))
                 && store.remote_bucket(name).page("", &Default::default(), 1).await?.entries.is_empty();
-            match next_step(&ours, &theirs, Usage { is_empty, ..usage }) {
+            let has_unrelated_objects = has_unrelated_objects && (!is_empty || usage.is_bound);
+            match next_step(&ours, &theirs, Usage { is_empty, has_unrelated_objects, ..usage }) {
                 None => break,
                 Some(Step::Refuse(obstacle)) => return Ok(Some(obstacle)),
                 Some(Step::Remember(all)) => self.notice.tombstones = all,
