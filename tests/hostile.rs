@@ -97,6 +97,7 @@ impl World {
             identities: vec![certificate::spiffe_id(TRUST, "ams")],
             site: "fra".into(),
             peer_site: "ams".into(),
+            instance: None,
         };
         tokio::spawn(Arc::new(server).run(listener, TaskTracker::new(), CancellationToken::new()));
         let (tasks, next) = (TaskTracker::new(), AtomicU64::new(0));

@@ -19,7 +19,7 @@ fn copy_of(site: &Site) -> Site {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_started_copy_is_reported_and_the_site_replicates_again_once_it_has_stopped() {
+async fn a_started_copy_is_reported_and_changes_nothing_at_the_peer() {
     let sites = Sites::replicated(2).await;
     let [fra, ams] = sites.first();
     fra.share(&["ams"], serde_json::json!({"recoveryWindow": "30d"}));
@@ -37,12 +37,18 @@ async fn a_started_copy_is_reported_and_the_site_replicates_again_once_it_has_st
     ams.until_exits("status", 1, "two processes connect with the identity of site fra").await;
     fra.until_exits("status", 1, "a second process connects to ams with the identity of this site").await;
     copy.put(BUCKET, "trial").await;
-    ams.until_has(BUCKET, "trial").await;
+    copy.s3.delete_object().bucket(BUCKET).key("backed-up").send().await.unwrap();
+    fra.put(BUCKET, "meanwhile").await;
+    ams.until_has(BUCKET, "meanwhile").await;
+    fra.restart().await;
+    fra.put(BUCKET, "after-a-restart").await;
+    ams.until_has(BUCKET, "after-a-restart").await;
     copy.stop().await;
 
     fra.put(BUCKET, "later").await;
     ams.until_has(BUCKET, "later").await;
     for site in [fra, ams] {
+        assert!(site.has(BUCKET, "backed-up").await && !site.has(BUCKET, "trial").await);
         site.until_succeeds("status").await;
     }
 }

@@ -20,6 +20,7 @@ use super::connection::{
 use super::frame::read::ReadAnswer;
 use super::frame::reconcile::Answer;
 use super::frame::{Frame, Hello, Message, frame_bytes};
+use super::instances::Instance;
 use super::pool::Pool;
 use abilities::Abilities;
 pub use dial::{Dial, DialError, PeerClient};
@@ -66,6 +67,8 @@ pub struct Target {
     pub site: String,
     /// The siteID that the peer must announce.
     pub peer_site: String,
+    /// This replicator, by which the peer tells it from a started copy of the site.
+    pub instance: Option<Arc<Instance>>,
 }
 
 /// An error from connecting to a peer or sending it a request.

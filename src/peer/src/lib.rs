@@ -11,6 +11,7 @@ pub mod client;
 pub mod connection;
 pub mod endpoints;
 pub mod frame;
+pub mod instances;
 pub mod ordered;
 mod pool;
 pub mod server;
@@ -24,6 +25,7 @@ use frame::drill::DrillAsk;
 use frame::read::{ReadAnswer, ReadRequest};
 use frame::reconcile::{Answer, Question};
 use frame::roles::RoleNews;
+use instances::Instances;
 use isthmus_link::{Reason, Why};
 use isthmus_report::capability::Capability;
 use std::sync::Arc;
@@ -130,6 +132,10 @@ pub trait Receiver: Send + Sync + 'static {
     /// sender does not name its release, so only this site's own connection to the peer shows it.
     fn has_old_release(&self, _peer: &str) -> bool {
         false
+    }
+    /// Returns the record of the peers' running instances. Without one, every process with a peer's identity is admitted.
+    fn instances(&self) -> Option<&Arc<Instances>> {
+        None
     }
     /// Whether this receiver supports chunked transfer of large versions, as announced in Hello.
     fn takes_pieces(&self) -> bool {

@@ -8,6 +8,7 @@ mod turns;
 
 use super::connection::{Ended, FrameReader, HANDSHAKE_MAX, SENDER_SILENCE_MAX, read_first_frame, write_first_frame};
 use super::frame::{self, Hello, Message, PIECES, PROTOCOL_VERSION, PoolRole, Windows};
+use super::instances::Presence;
 use super::pool::PoolReader;
 use super::pool::budget::WINDOW_BYTES_TOTAL;
 use super::socket::tune_for_distance;
@@ -192,9 +193,9 @@ enum Caller<S> {
 
 /// An open connection.
 enum Opened<S> {
-    Session(Arc<Session>, ReadHalf<TlsStream<S>>),
+    Session(Arc<Session>, ReadHalf<TlsStream<S>>, Option<Presence>),
     /// The first member of a connection pool, with the pool's session.
-    Pool(Arc<Session>, PoolReader, Registration),
+    Pool(Arc<Session>, PoolReader, Registration, Option<Presence>),
     /// A further member, which has its own task.
     Member,
     Visitor(TlsStream<S>, Option<KnownPeer>),
@@ -258,8 +259,10 @@ impl Server {
             activity.clear_stall();
         }
         match opened {
-            Ok(Opened::Session(session, reader)) => self.run_session(session, reader, stop).await,
-            Ok(Opened::Pool(session, reader, _registration)) => self.run_session(session, reader, stop).await,
+            Ok(Opened::Session(session, reader, presence)) => self.run_session(session, reader, presence, stop).await,
+            Ok(Opened::Pool(session, reader, _registration, presence)) => {
+                self.run_session(session, reader, presence, stop).await
+            }
             Ok(Opened::Member) => {}
             Ok(Opened::Visitor(connection, peer)) => {
                 let Some(reception) = &self.reception else { return };
@@ -277,8 +280,13 @@ impl Server {
         }
     }
 
-    async fn run_session<R>(&self, session: Arc<Session>, reader: R, stop: CancellationToken)
-    where
+    async fn run_session<R>(
+        &self,
+        session: Arc<Session>,
+        reader: R,
+        presence: Option<Presence>,
+        stop: CancellationToken,
+    ) where
         R: AsyncRead + Unpin,
     {
         self.counters.connections.fetch_add(1, Ordering::Relaxed);
@@ -287,7 +295,7 @@ impl Server {
         let pooled = session.pool.is_some();
         tracing::info!(site, peer, pooled, "A peer connected.");
         let reader = FrameReader::new(reader, SENDER_SILENCE_MAX, self.counters.bytes_in.clone());
-        let ended = session.run(reader, stop).await;
+        let ended = session.run(reader, presence, stop).await;
         self.counters.connections_open.fetch_sub(1, Ordering::Relaxed);
         let why = match &ended {
             Ended::Frame(frame::Error::Oversized { .. }) => Some(Refusal::Oversized),
@@ -338,6 +346,15 @@ impl Server {
             write_first_frame(&mut connection, Message::Goodbye(refusal.clone())).await.map_err(failed)?;
             return Err(refused(Refusal::ProtocolVersion, refusal));
         }
+        let admitted = self.receiver.instances().map_or(Ok(None), |all| all.admit(&known.peer, &hello.features));
+        let presence = match admitted {
+            Ok(presence) => presence,
+            Err(reason) => {
+                write_first_frame(&mut connection, Message::Goodbye(reason.into())).await.map_err(failed)?;
+                let detail = format!("another process has connected with the identity of site {}", known.site);
+                return Err(refused(Refusal::Handshake, detail));
+            }
+        };
         let expires_in = named.not_after_millis.saturating_sub(self.clock.now_millis());
         let lifetime = self.settings.lifetime.min(Duration::from_millis(expires_in));
         let mut answer = self.hello(&known.site, &hello.links).await;
@@ -347,7 +364,11 @@ impl Server {
             None => {
                 write_first_frame(&mut connection, Message::Hello(answer)).await.map_err(failed)?;
                 let (reader, writer) = tokio::io::split(connection);
-                Ok(Opened::Session(Session::start(self, caller, chain, writer, None, lifetime, tasks), reader))
+                Ok(Opened::Session(
+                    Session::start(self, caller, chain, writer, None, lifetime, tasks),
+                    reader,
+                    presence,
+                ))
             }
             Some(PoolRole::New) => {
                 // TLS has just produced a value that no other replicator or restart of this one will have.
@@ -359,7 +380,7 @@ impl Server {
                 let (registration, reader, writer) = pools.start(id, caller.clone(), connection, tasks);
                 let session =
                     Session::start(self, caller, chain, writer, Some(registration.pool.clone()), lifetime, tasks);
-                Ok(Opened::Pool(session, reader, registration))
+                Ok(Opened::Pool(session, reader, registration, presence))
             }
             Some(PoolRole::Member(id)) => {
                 let full = || refused(Refusal::ConnectionLimit, "too many pooled connections".into());

@@ -168,7 +168,9 @@ impl Replicator {
         let status = with_clones!(LinkStatus { observations, store, site, rules, links, suspensions, members, clock });
         let elsewhere = Arc::new(with_clones!(monitoring::elsewhere::Elsewhere::new(shared, status, refill)));
         let sender = with_clones!(monitoring::received::sender::Sender::new(status, elsewhere, refill, members));
-        let received = monitoring::received::Receipts::new(&shared, sender, channel.clone(), tasks.clone());
+        let instances = sender.instances.clone();
+        let instance = connections.instance.clone();
+        let received = monitoring::received::Receipts::new(&shared, sender, instance, channel.clone(), tasks.clone());
         let (name, id) = (&site, &site_id);
         let copies = Arc::new(outbound::import::pull::CopyPulls::new(refs, replan.clone()));
         let upgrade = Arc::new(Upgrade::new(journal.clone(), store.clone()));
@@ -215,6 +217,7 @@ impl Replicator {
             channel: channel.clone(),
             members: members.clone(),
             figures: received.figures.clone(),
+            instances,
             epochs: Default::default(),
             counts: Default::default(),
         });

@@ -207,6 +207,7 @@ pub async fn rig(here: Arc<dyn Store>, there: Arc<dyn Store>) -> Rig {
         identities: vec![certificate::spiffe_id(TRUST, "fra")],
         site: "ams".into(),
         peer_site: "fra".into(),
+        instance: None,
     };
     let own = Identity::load(identity("ams")).await.unwrap();
     let connection = PeerClient.dial(&target, &own, &tasks).await.unwrap();

@@ -166,8 +166,9 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     if !target.identities.contains(&named.uri) {
         return Err(wrong_identity(PeerCause::Identity, format!("its certificate was issued for {}", named.uri)));
     }
-    let request =
-        Hello { site: target.site.clone(), features: pool.iter().map(PoolRole::to_feature).collect(), ..hello() };
+    let of_instance = target.instance.iter().flat_map(|instance| instance.to_features());
+    let features = pool.iter().map(PoolRole::to_feature).chain(of_instance).collect();
+    let request = Hello { site: target.site.clone(), features, ..hello() };
     let sent_at = Instant::now();
     write_first_frame(&mut stream, Message::Hello(request)).await.map_err(|err| unreachable(err.to_string()))?;
     let first = read_first_frame(&mut stream).await;
@@ -188,7 +189,10 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
             features,
             ..
         }) => (connection::check(windows).map_err(|err| unreachable(err.to_string()))?, features),
-        // A server answers Hello with Goodbye only if one of the two releases is too old for the other.
+        Message::Goodbye(reason) if target.instance.as_ref().is_some_and(|it| it.note_refusal(&reason)) => {
+            return Err(unreachable(reason));
+        }
+        // Otherwise a server answers Hello with Goodbye only if one of the two releases is too old for the other.
         Message::Goodbye(reason) => return Err(incompatible(&format!("the peer closed the connection: {reason}"))),
         _ => return Err(incompatible("the peer uses an incompatible protocol version")),
     };
@@ -198,6 +202,10 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
         cause: PeerCause::OldRelease,
         error: Error::OldRelease { endpoint: target.endpoint.clone(), release },
     })?;
+
+    if let Some(instance) = &target.instance {
+        instance.note_admission();
+    }
 
     let greeting = Greeting {
         windows,

@@ -13,6 +13,7 @@ use crate::connection::{
 use crate::frame::read::{ReadAnswer, ReadRequest};
 use crate::frame::reconcile::Answer;
 use crate::frame::{Frame, Hello, Message, PADDING, Put, PutBody, Windows, compress, old_release};
+use crate::instances::{Presence, STILL_CONNECTED};
 use crate::ordered::{Slot, take_slot};
 use crate::pool::Pool;
 use crate::{Ack, Incoming, KnownPeer};
@@ -58,6 +59,8 @@ const POOLED_BODIES_AT_ONCE: usize = 2 * POOLED_BODIES_PER_PRIORITY + 2;
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
 /// When to retry a version that came after Goodbye: by then the sender has connected again.
 const RETRY_AFTER_GOODBYE_MS: u64 = 500;
+/// How often a busy connection records that its process is heard, and checks that no earlier one has returned.
+const RENEW_INTERVAL: Duration = Duration::from_millis(250);
 const TOO_LARGE: &str = "the response exceeds the maximum frame size";
 
 /// The server side of an authenticated peer connection that has completed the Hello handshake.
@@ -165,11 +168,16 @@ impl Session {
 
     /// Reads frames until the connection ends; returns the reason. Versions already handed to the receiver are
     /// finished.
-    pub(super) async fn run<R>(self: &Arc<Self>, mut reader: FrameReader<R>, stop: CancellationToken) -> Ended
+    pub(super) async fn run<R>(
+        self: &Arc<Self>,
+        mut reader: FrameReader<R>,
+        presence: Option<Presence>,
+        stop: CancellationToken,
+    ) -> Ended
     where
         R: AsyncRead + Unpin,
     {
-        let ended = self.serve_frames(&mut reader, stop).await;
+        let ended = self.serve_frames(&mut reader, presence, stop).await;
         // The channels of incomplete bodies close here: the receiver sees an error, never a short body.
         self.streams.lock().clear();
         self.over.cancel();
@@ -187,7 +195,12 @@ impl Session {
             || configs.verify_under(&self.known.authority, &self.chain, self.server.clock.now_millis()).is_ok()
     }
 
-    async fn serve_frames<R>(self: &Arc<Self>, reader: &mut FrameReader<R>, stop: CancellationToken) -> Ended
+    async fn serve_frames<R>(
+        self: &Arc<Self>,
+        reader: &mut FrameReader<R>,
+        presence: Option<Presence>,
+        stop: CancellationToken,
+    ) -> Ended
     where
         R: AsyncRead + Unpin,
     {
@@ -197,9 +210,16 @@ impl Session {
         let mut checked = None;
         let mut leave_at = Instant::now() + self.lifetime;
         let mut leaving = None;
+        let mut renew_at = Instant::now();
         loop {
             let reason = tokio::select! {
                             frame = reader.next() => {
+                                if let Some(presence) = &presence && frame.is_ok() && renew_at <= Instant::now() {
+                                    if !presence.renew() {
+                                        return Ended::Goodbye(STILL_CONNECTED.into());
+                                    }
+                                    renew_at = Instant::now() + RENEW_INTERVAL;
+                                }
                                 match frame.and_then(|(frame, cost)| self.on_frame(frame, cost, leaving.is_some())) {
                                     Ok(()) => None,
                                     Err(ended) => return ended,

@@ -138,6 +138,7 @@ impl Rig {
             identities: vec![certificate::spiffe_id(TRUST, "ams")],
             site: "fra".into(),
             peer_site: "ams".into(),
+            instance: None,
         }
     }
 

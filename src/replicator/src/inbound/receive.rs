@@ -38,6 +38,7 @@ use isthmus_peer::frame::drill::DrillAsk;
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::frame::roles::RoleNews;
+use isthmus_peer::instances::Instances;
 use isthmus_peer::ordered::Slot;
 use isthmus_peer::{Ack, Incoming, Receiver};
 use isthmus_report::capability::Capability;
@@ -81,6 +82,8 @@ pub(crate) struct SiteReceiver {
     pub members: Arc<Members>,
     /// Records up to when each received bucket is consistent. A change that arrives out of commit order withdraws that claim.
     pub figures: Arc<Figures>,
+    /// Decides which process of each peer may connect.
+    pub instances: Arc<Instances>,
     pub epochs: Epochs,
     pub counts: Counts,
 }
@@ -132,6 +135,10 @@ impl Receiver for SiteReceiver {
 
     fn has_old_release(&self, peer: &str) -> bool {
         self.channel.has_old_release(peer)
+    }
+
+    fn instances(&self) -> Option<&Arc<Instances>> {
+        Some(&self.instances)
     }
 
     fn publishes(&self) -> bool {

@@ -2,12 +2,11 @@
 //!
 //! Only the sender knows what it has not sent, so `contact` asks each peer, whose `sender` sums up its links (`progress`).
 //! `figures` keeps the resulting `table` for the time when the peer is gone. `catch_up` decides on the store's health URLs, and
-//! `stall` on the health of an archive. The same requests show whether a site has two running `instances`.
+//! `stall` on the health of an archive. The same requests tell a site that a copy of it is running.
 //! `lifecycle` passes the times on to the store, whose lifecycle scans wait for them.
 mod catch_up;
 mod contact;
 pub(crate) mod figures;
-mod instances;
 pub(crate) mod lifecycle;
 mod progress;
 pub(crate) mod sender;
@@ -22,6 +21,7 @@ use figures::Figures;
 use isthmus_backend::{ProvisionRequest, Store};
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::{CallError, SiteChannel};
+use isthmus_peer::instances::Instance;
 use isthmus_report::failover::GroupState;
 use isthmus_report::received::{Received, ReceivedBucket, ReceivedReport};
 use isthmus_report::{Code, Condition, LinkReport};
@@ -69,14 +69,20 @@ pub struct Receipts {
     /// Why the store's write health URL failed when it was last asked, and since when.
     obstacle: Mutex<Option<(Obstacle, Instant)>>,
     /// Identifies this run of the site to its peers.
-    instance: Mutex<Option<u64>>,
+    instance: Arc<Instance>,
     /// Since when this site has been a standby without a member that serves clients.
     vacant_since: Mutex<Option<Instant>>,
 }
 
 impl Receipts {
     /// Creates the service, and lets it answer peers.
-    pub(crate) fn new(shared: &SiteResources, sender: Sender, channel: Arc<SiteChannel>, tasks: Tasks) -> Arc<Self> {
+    pub(crate) fn new(
+        shared: &SiteResources,
+        sender: Sender,
+        instance: Arc<Instance>,
+        channel: Arc<SiteChannel>,
+        tasks: Tasks,
+    ) -> Arc<Self> {
         let sender = Arc::new(sender);
         let answering = sender.clone();
         channel.serve(TOPIC, move |caller, request: Request| {
@@ -84,7 +90,7 @@ impl Receipts {
             async move { Ok::<_, CallError>(sender.answer(caller, request).await) }
         });
         let figures = Arc::new(Figures::new(shared.journal.clone(), sender.refill.clone()));
-        let (contacts, verdict, answered, obstacle, instance, vacant_since) = Default::default();
+        let (contacts, verdict, answered, obstacle, vacant_since) = Default::default();
         Arc::new(Receipts {
             store: shared.store.clone(),
             channel,
@@ -235,8 +241,10 @@ impl Receipts {
     /// Returns a condition for each site of which two instances are running, including this one.
     pub(crate) fn duplicates(&self) -> Vec<Condition> {
         let remedy = "stop the one that was started from a copy or a backup";
-        let of_peers = self.sender.duplicated_peers().into_iter().map(|peer| {
-            let message = format!("two processes connect with the identity of site {peer}; {remedy}");
+        let of_peers = self.sender.instances.duplicated_peers().into_iter().map(|peer| {
+            let message = format!(
+                "two processes connect with the identity of site {peer}, and the later one is refused; {remedy}"
+            );
             Condition::new(&format!("Peer/{peer}"), Code::DuplicateSite, message)
         });
 
@@ -259,7 +267,7 @@ impl Receipts {
             let offer = worker.try_pass(warning, Box::pin(self.pass(&mut since))).await;
             if offer.is_none() {
                 // The store may have restarted, and its earlier run must not look like a second one.
-                *self.instance.lock() = None;
+                *self.instance.run.lock() = None;
             }
             *self.sender.offer.lock() = offer.unwrap_or_default();
             _ = timeout(INTERVAL, self.answered.notified()).await;
@@ -274,10 +282,8 @@ impl Receipts {
                 *since = Some(Instant::now());
             }
             self.follow_peers();
-            // Only replicators that share a journal can belong to the same site.
-            if !self.figures.is_shared() {
-                self.instance.lock().get_or_insert_with(|| storage_drive::entropy::id().as_u64_pair().1);
-            }
+            // Only replicators that share a journal can belong to the same site, and those all name one run.
+            *self.instance.run.lock() = Some(if self.figures.is_shared() { 0 } else { self.instance.process });
             let was_sick = self.is_sick();
             self.note_obstacle(store.unreachable().map(|_| Obstacle::Unavailable));
             if was_sick {
@@ -299,7 +305,7 @@ impl Receipts {
             return Ok(Offer::Refuses);
         };
         self.note_obstacle(writes);
-        *self.instance.lock() = Some(found.session);
+        *self.instance.run.lock() = Some(found.session);
         self.figures.doubt_all(&torn_buckets).await;
 
         // The store has restarted, or another replicator has found the site to be behind.

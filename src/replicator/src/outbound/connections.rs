@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use isthmus_journal::Journal;
 use isthmus_peer::channel::{CallError, Peers};
 use isthmus_peer::client::{Connection, Dial, Target};
+use isthmus_peer::instances::Instance;
 use isthmus_report::PeerReport;
 use isthmus_report::capability::Capability;
 use isthmus_report::cause::{Failure, PeerCause};
@@ -91,6 +92,8 @@ pub(crate) struct Connections {
     /// The name of the Site resource.
     site: String,
     site_id: String,
+    /// How this replicator introduces itself on each connection.
+    pub instance: Arc<Instance>,
     refs: Refs,
     /// The certificate and trusted CAs of the peer listener.
     listener: Arc<Identity>,
@@ -113,7 +116,8 @@ impl Connections {
     ) -> Self {
         let (site, site_id) = (site.name.clone(), site.site_id.clone());
         let (peers, applied) = Default::default();
-        Connections { site, site_id, refs, listener, journal, tasks, peers, applied }
+        let instance = Arc::new(Instance::new(storage_drive::entropy::id().as_u64_pair().1));
+        Connections { site, site_id, instance, refs, listener, journal, tasks, peers, applied }
     }
 
     /// Starts, replaces and stops peer connections to match the Peer resources in `set`. Calls must not overlap.
@@ -192,6 +196,7 @@ impl Connections {
             identities: peer.identities.clone(),
             site: self.site_id.clone(),
             peer_site: peer.site_id.clone(),
+            instance: Some(self.instance.clone()),
         };
         let (tasks, dial) = (self.tasks.clone(), Arc::new(AnyNode::new(dial)));
         let following = dial.clone().follow(target.clone(), state.subscribe(), self.journal.clone());

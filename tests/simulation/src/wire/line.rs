@@ -295,6 +295,7 @@ fn start_sender(sim: &mut turmoil::Sim<'static>, ground: &Ground, sender: Arc<Se
             identities: vec![Ground::identity("ams")],
             site: "fra".into(),
             peer_site: "ams".into(),
+            instance: None,
         };
         while !locked(&sender.left).is_empty() {
             match caller.dial(&target, &identity, &TaskTracker::new()).await {

@@ -123,8 +123,9 @@ impl Contact {
         let Receipts { figures, sender, channel, .. } = receipts;
         let loss = figures.past_loss();
         let wants_mark = !sender.refill.has_heard(&self.site);
-        let instance = *receipts.instance.lock();
-        let request = Request { wants_mark, digest: exchanged.digest, mark: None, instance };
+        let instance = *receipts.instance.run.lock();
+        let process = Some(receipts.instance.process);
+        let request = Request { wants_mark, digest: exchanged.digest, mark: None, instance, process };
         let response: Response = channel.call(&self.peer, TOPIC, &request, PEER_TIMEOUT).await?;
         self.heard.lock().sees_duplicate = response.sees_duplicate;
         if let Some(mark) = &response.mark

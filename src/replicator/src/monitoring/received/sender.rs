@@ -1,6 +1,5 @@
 //! The sending side: tells each peer how far the links to it have got, and whether this site can take its clients.
 use super::catch_up::Offer;
-use super::instances::Instances;
 use super::progress::Progress;
 use crate::monitoring::elsewhere::Elsewhere;
 use crate::monitoring::link_status::LinkStatus;
@@ -10,6 +9,7 @@ use isthmus_backend::Cursor;
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::Caller;
 use isthmus_peer::frame::store::{StoreMark, StoreNews};
+use isthmus_peer::instances::Instances;
 use isthmus_report::link::complete_all;
 use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_rule::site_replication::Member;
@@ -43,6 +43,8 @@ pub(super) struct Request {
     pub mark: Option<(u64, u64, Vec<u8>)>,
     /// Identifies the run of the caller's site. All its replicators name the same one.
     pub instance: Option<u64>,
+    /// The number with which the calling replicator has introduced itself in Hello.
+    pub process: Option<u64>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -63,19 +65,21 @@ pub(crate) struct Sender {
     pub(super) members: Arc<Members>,
     pub(super) offer: Mutex<Offer>,
     elsewhere: Arc<Elsewhere>,
-    /// The instances that have called, by Peer name.
-    instances: Mutex<BTreeMap<String, Instances>>,
+    pub(crate) instances: Arc<Instances>,
     last: tokio::sync::Mutex<Option<(Instant, Summary)>>,
 }
 
 impl Sender {
     pub fn new(status: LinkStatus, elsewhere: Arc<Elsewhere>, refill: Arc<Refill>, members: Arc<Members>) -> Self {
         let offer = Mutex::new(Offer::CatchesUp(None));
-        Sender { status, refill, members, offer, elsewhere, instances: Mutex::default(), last: Default::default() }
+        Sender { status, refill, members, offer, elsewhere, instances: Arc::default(), last: Default::default() }
     }
 
     pub(super) async fn answer(&self, caller: Caller, request: Request) -> Response {
-        let sees_duplicate = request.instance.is_some_and(|instance| self.note_instance(&caller.peer, instance));
+        if let Some((process, run)) = request.process.zip(request.instance) {
+            self.instances.note_run(&caller.peer, process, run);
+        }
+        let sees_duplicate = self.instances.duplicated_peers().contains(&caller.peer);
 
         // The marks have been read from the journal by then.
         self.refill.wait_for_startup_check().await;
@@ -94,25 +98,6 @@ impl Sender {
         let has_copies = progress.is_some() || self.members.with(&caller.peer, |it, _| it.receives) == Some(true);
         let mark = self.refill.remembered_mark(&caller.site).filter(|_| request.wants_mark && has_copies);
         Response { progress, offer: *self.offer.lock(), mark, sees_duplicate }
-    }
-
-    /// Records a peer's call, and returns whether two of its instances are running.
-    fn note_instance(&self, peer: &str, instance: u64) -> bool {
-        let mut all = self.instances.lock();
-        let instances = all.entry(peer.into()).or_default();
-        let was_known = instances.has_duplicate();
-        instances.note_call(instance);
-
-        let has_duplicate = instances.has_duplicate();
-        if has_duplicate && !was_known {
-            tracing::warn!(peer, "Two processes connect with the identity of one site; the writes of both arrive.");
-        }
-        has_duplicate
-    }
-
-    pub(super) fn duplicated_peers(&self) -> Vec<String> {
-        let all = self.instances.lock();
-        all.iter().filter(|(_, instances)| instances.has_duplicate()).map(|(peer, _)| peer.clone()).collect()
     }
 
     pub(super) async fn summary(&self) -> Summary {
