@@ -12,6 +12,9 @@ use tokio::time::Instant;
 
 /// A process that is silent for this long is gone, although its connection is open. It answers a ping every 2 s.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// A process that is silent for this long has missed a ping, so its successor waits for the verdict instead of connecting again.
+const FADING_AFTER: Duration = Duration::from_millis(2250);
+const FADING_POLL: Duration = Duration::from_millis(50);
 /// How long the admitted process must be heard beside a refused one, before that counts as a duplicate.
 const OVERLAP_MIN: Duration = Duration::from_secs(5);
 /// How long a known duplicate waits for the original, which may only be restarting or reconnecting.
@@ -136,6 +139,25 @@ impl Instances {
         verdict.map(|()| Some(Presence { instances: self.clone(), peer: peer.into(), process }))
     }
 
+    /// Like [`Instances::admit`], but admits the successor of a frozen process as soon as that counts as gone, which is within 3 s.
+    pub(crate) async fn admit_soon(
+        self: &Arc<Self>,
+        peer: &str,
+        features: &[String],
+    ) -> Result<Option<Presence>, &'static str> {
+        loop {
+            match self.admit(peer, features) {
+                Err(STILL_CONNECTED) if !self.is_heard(peer) => tokio::time::sleep(FADING_POLL).await,
+                verdict => return verdict,
+            }
+        }
+    }
+
+    fn is_heard(&self, peer: &str) -> bool {
+        let is_heard = |it: &Process| it.connections > 0 && it.heard_at.is_some_and(|at| at.elapsed() < FADING_AFTER);
+        self.peers.lock().get(peer).is_some_and(|all| all.values().any(is_heard))
+    }
+
     /// Admits or refuses a process, and records that in it.
     fn judge(&self, own: &mut Process, others: &Processes, is_known_duplicate: bool) -> Result<(), &'static str> {
         let now = Instant::now();
@@ -246,6 +268,17 @@ mod tests {
         advance(SILENCE_MAX).await;
         assert!(connect(&receiver, &successor).is_some());
         assert!(receiver.duplicated_peers().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_successor_of_a_frozen_process_needs_no_second_attempt() {
+        let receiver = Arc::new(Instances::default());
+        let _frozen = connect(&receiver, &instance(1, 10)).unwrap();
+        let features = instance(2, 11).to_features();
+        assert!(receiver.admit_soon("fra", &features).await.is_err());
+
+        advance(FADING_AFTER).await;
+        assert!(receiver.admit_soon("fra", &features).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]

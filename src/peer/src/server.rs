@@ -346,7 +346,10 @@ impl Server {
             write_first_frame(&mut connection, Message::Goodbye(refusal.clone())).await.map_err(failed)?;
             return Err(refused(Refusal::ProtocolVersion, refusal));
         }
-        let admitted = self.receiver.instances().map_or(Ok(None), |all| all.admit(&known.peer, &hello.features));
+        let admitted = match self.receiver.instances() {
+            Some(all) => all.admit_soon(&known.peer, &hello.features).await,
+            None => Ok(None),
+        };
         let presence = match admitted {
             Ok(presence) => presence,
             Err(reason) => {
