@@ -13,4 +13,5 @@ pub mod replication_calls;
 pub mod restrictions;
 pub mod revocation;
 pub mod shared_buckets;
+pub mod unrelated;
 pub mod verdicts;

@@ -7,7 +7,7 @@ use crate::wait;
 use aws_sdk_s3::types::VersioningConfiguration;
 use serde_json::{Value as Json, json};
 
-async fn versioned(sites: &[&Site], bucket: &str) {
+pub(super) async fn versioned(sites: &[&Site], bucket: &str) {
     for site in sites {
         site.create_bucket(bucket).await;
         let enabled = VersioningConfiguration::builder().status("Enabled".into()).build();
@@ -15,14 +15,14 @@ async fn versioned(sites: &[&Site], bucket: &str) {
     }
 }
 
-async fn grant(site: &Site, peer: &Site, buckets: &[&str]) {
+pub(super) async fn grant(site: &Site, peer: &Site, buckets: &[&str]) {
     let inbound = Json::from_iter(buckets.iter().map(|bucket| json!({"bucket": bucket})));
     let file = site.dir.join(format!("rules/peer-{}.yaml", peer.name));
     harness::rewrite(&file, "inbound: []", &format!("inbound: {inbound}"));
     site.until_prints("peer list", &[&format!("{} may write {}", peer.name, buckets[0])]).await;
 }
 
-async fn send(from: &Site, bucket: &str, to: &Site, mut spec: Json) {
+pub(super) async fn send(from: &Site, bucket: &str, to: &Site, mut spec: Json) {
     let name = format!("{bucket}-to-{}", to.name);
     spec["siteRef"] = json!({"name": from.name});
     spec["bucket"] = json!(bucket);

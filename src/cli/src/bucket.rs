@@ -274,7 +274,7 @@ impl Bucket {
             call(&self.request.socket, api::RESOLVE_BUCKET).through(&self.remote).query(&query).send().await?;
         let outcome = match resolved.merged_with {
             Some(peer) if resolved.awaits_replicate => {
-                format!("allowed to merge with the one at {peer}; repeat the `isthmus replicate` command")
+                format!("allowed to merge with the one at {peer}, which `isthmus replicate` now does")
             }
             Some(peer) => format!("merged with the one at {peer}"),
             None => "kept".into(),

@@ -162,6 +162,7 @@ impl Replicator {
             Arc::new(with_clones!(Endpoints { site, rules, members, channel, journal; namespace, changed }));
         let suspensions = Arc::new(with_clones!(SuspensionStore::new(journal, store, replan)));
         let offers = with_clones!(Offers::serving(site, rules, grants, members));
+        outbound::namesakes::serve(&offers);
         let links =
             Arc::new(with_clones!(Links::new(site, shared, refs, drills, offers, suspensions, comparer, tasks)));
         let observations = &refill.observations;

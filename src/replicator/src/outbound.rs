@@ -6,6 +6,7 @@ pub(crate) mod drill_registry;
 pub mod event_settings;
 pub mod import;
 pub(crate) mod links;
+pub(crate) mod namesakes;
 pub(crate) mod offers;
 pub(crate) mod peer_reads;
 pub mod refill;

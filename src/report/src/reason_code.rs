@@ -45,6 +45,7 @@ reason_codes! {
     BucketNotFound,
     /// The bucket was deleted and created again.
     BucketRecreated,
+    BucketsUnrelated,
     /// The peer refuses the bucket's configurations.
     DocumentsRefused,
     /// The peer will never get the versions of a third site.

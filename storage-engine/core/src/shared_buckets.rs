@@ -10,6 +10,7 @@ pub mod entry;
 pub mod flows;
 pub mod merge;
 pub mod notice;
+pub mod past;
 pub mod preview;
 mod request;
 pub mod sample;

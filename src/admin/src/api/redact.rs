@@ -84,7 +84,11 @@ impl HideKeys for LinkReport {
         let message = self.destination_cause().map_or(HIDDEN, DestinationCause::summary);
         self.last_error = self.last_error.as_ref().map(|_| message.into());
         for condition in &mut self.conditions {
-            if !matches!(condition.reason, ReasonCode::BucketRecreated | ReasonCode::PeerLostData) {
+            let names_no_key = matches!(
+                condition.reason,
+                ReasonCode::BucketRecreated | ReasonCode::BucketsUnrelated | ReasonCode::PeerLostData
+            );
+            if !names_no_key {
                 condition.message = HIDDEN.into();
             }
         }

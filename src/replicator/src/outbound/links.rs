@@ -8,6 +8,7 @@ use super::compare::verify::Comparison;
 use super::connections::Connections;
 use super::drill_registry::Drills;
 use super::import::{self, Import, Sources};
+use super::namesakes::NamesakeCheck;
 use super::offers::{Courier, Offers};
 use super::refill::Refill;
 use super::resources::SiteResources;
@@ -413,6 +414,9 @@ impl Links {
         limits.clearance = Some(Arc::new(Clearance::new(self.offers.members.clone(), &name.peer)));
         let courier = Arc::new(Courier::new(self.offers.clone(), &name.peer));
         limits.courier = Some(courier.clone());
+        let is_to_site = matches!(view.peer, FarDoc::Site(_));
+        let namesakes = is_to_site.then(|| Arc::new(NamesakeCheck::new(self.offers.clone(), &name.peer)));
+        limits.namesakes.clone_from(&namesakes);
         let last_loss = self.refill.last_loss();
         let path = LinkPath {
             source: self.source_of(importer.clone()),
@@ -433,7 +437,7 @@ impl Links {
         let watch = LinkWatch { far_end, importer: importer.clone(), route, report, conditions };
         let (compared, comparison) = watch::channel(Arc::new(self.comparer.comparison(&view, watch.clone(), true)));
         let (show_proof, proof) = watch::channel(None);
-        let buckets = BucketWatcher { show: show_conditions, refill: self.refill.clone(), courier };
+        let buckets = BucketWatcher { show: show_conditions, refill: self.refill.clone(), courier, namesakes };
         let checks = state.bucket_checks.entry(name.peer.clone()).or_default().clone();
         let schedule = Schedule::new(self.activity.clone(), checks, &view.rule.bucket, &view.destination.bucket);
         self.tasks.spawn_until(side_tasks.clone(), buckets.run(comparison.clone(), schedule));

@@ -1,7 +1,7 @@
 //! The requests of a replicator to its store, and their responses. They travel as JSON, so no name may change.
 use super::flows::Flows;
+use super::past::{Past, Relation};
 use super::preview::{ProposedWindows, WindowEffect};
-use super::sample::Sample;
 use super::scope::Scope;
 use super::stream::Message;
 use crate::recovery_window::{Effective, Overrides, Window, Windows};
@@ -61,9 +61,11 @@ pub enum Request {
     MergeOffer { bucket: String, terms: Terms, offer: Offer },
     /// Ends the lengths of a bucket's window that have come from peers. An older store has none, and refuses it.
     ClearLengths { bucket: String },
-    /// Returns the [`Response::Sample`] of a bucket that is about to get two-way rules with a peer, or [`Response::Done`] if an
-    /// operator wants it merged with the peer's. An older store refuses it.
-    Sample { bucket: String, peer: String },
+    /// Returns the [`Response::Past`] of a bucket towards a peer, with a sample of the keys under `prefix`, or
+    /// [`Response::Done`] if the bucket is missing. This and the next request need no configuration. An older store refuses them.
+    Past { bucket: String, peer: String, prefix: String },
+    /// Saves the relation of a bucket to a peer's, unless it has a later one.
+    Relate { bucket: String, peer: String, relation: Relation },
 }
 
 /// The response to a [`Request`].
@@ -79,7 +81,7 @@ pub enum Response {
     Buckets(Vec<String>),
     Effects(Vec<WindowEffect>),
     Settings(Effective),
-    Sample(Sample),
+    Past(Past),
     /// The answer to [`Request::Resolve`] for a bucket that is merged by the next `isthmus replicate`.
     MergeAllowed,
     /// `is_idle` says that the offer is empty, and that the bucket neither has nor expects restrictions from other sites.

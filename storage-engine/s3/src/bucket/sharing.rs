@@ -15,6 +15,7 @@ mod local;
 mod namesakes;
 mod offers;
 mod preview;
+mod relations;
 mod rounds;
 pub(super) mod selection;
 mod state;
@@ -59,6 +60,12 @@ impl BucketSharing {
     }
 
     pub async fn answer(&self, request: Request) -> Result<Response, Error> {
+        if let Request::Resolve { bucket, merge_with: Some(peer) } = &request
+            && let Some(response) = Box::pin(namesakes::allow_merge(&self.rounds, bucket, peer)).await?
+        {
+            return Ok(response);
+        }
+
         match request {
             Request::SetHistory { bucket, days } => expiry::set_history(&self.rounds.handler, &bucket, days).await,
             Request::ClearLengths { bucket } => {
@@ -84,11 +91,13 @@ impl BucketSharing {
             Request::MergeOffer { bucket, terms, offer } => {
                 Box::pin(offers::merge(&self.rounds, &bucket, &terms, offer)).await
             }
-            Request::Sample { bucket, peer } => Box::pin(namesakes::propose(&self.rounds, bucket, peer)).await,
-            Request::Resolve { bucket, merge_with: Some(peer) }
-                if namesakes::allow_merge(&self.rounds, &bucket, &peer) =>
-            {
-                Ok(Response::MergeAllowed)
+            Request::Past { bucket, peer, prefix } => {
+                Box::pin(namesakes::past(&self.rounds.handler, &bucket, &peer, prefix)).await
+            }
+            Request::Relate { bucket, peer, relation } => {
+                let local = local::Local::read(&self.rounds.handler, &bucket).await?;
+                Box::pin(relations::raise(&self.rounds.handler.objects, &local, &peer, relation)).await?;
+                Ok(Response::Done)
             }
             _ if !self.rounds.state.lock().is_configured => Ok(Response::Unconfigured),
             Request::Settings { bucket } => {

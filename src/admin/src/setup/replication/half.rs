@@ -13,6 +13,7 @@ use isthmus_backend::ProvisionRequest;
 use isthmus_drill::is_canary;
 use isthmus_rule::site_replication::{is_generated, members_and_class_peers};
 use isthmus_rule::{GRANTS_MAX, Grant, PeerDoc, RULES_MAX};
+use storage_core::shared_buckets::past::Relation;
 use storage_core::shared_buckets::sample::Sample;
 use storage_core::shared_buckets::{BucketState, Request, Response};
 use storage_object::bucket::name;
@@ -107,19 +108,20 @@ impl Half<'_> {
     /// Returns what the bucket holds, or `None` if it may be merged with the peer's or the store cannot tell.
     pub async fn sample(&self) -> Result<Option<Sample>, Error> {
         let Some(store) = self.local.provisioning.as_ref() else { return Ok(None) };
-        match store.share_buckets(Request::Sample { bucket: self.bucket.into(), peer: self.peer.name.clone() }).await {
-            Ok(Some(Response::Sample(sample))) => Ok(Some(sample)),
-            // An older store does not know the request.
+        let request = Request::Past { bucket: self.bucket.into(), peer: self.peer.name.clone(), prefix: String::new() };
+        match store.share_buckets(request).await {
+            Ok(Some(Response::Past(past))) if past.relation != Some(Relation::Related) => Ok(Some(past.sample)),
+            // An older store does not know the request, and refuses it.
             Ok(_) | Err(isthmus_backend::Error::Invalid(_)) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Checks that two-way rules would not mix the objects of unrelated buckets.
+    /// Checks that the two-way rules of `command` would not mix the objects of unrelated buckets.
     ///
     /// # Errors
     /// Both buckets hold objects, and they have no common past.
-    pub async fn check_related(&self, here: &Side, there: &Side) -> Result<(), Error> {
+    pub async fn check_related(&self, here: &Side, there: &Side, command: &str) -> Result<(), Error> {
         let Some(theirs) = &there.sample else { return Ok(()) };
         let already_replicates = here.sends() || there.sends();
         if here.bucket.is_none() || theirs.is_empty() || already_replicates {
@@ -130,11 +132,17 @@ impl Half<'_> {
         if own.is_empty() || own.is_related_to(theirs) {
             return Ok(());
         }
+
+        // `isthmus bucket resolve` accepts only a peer about which the store has been asked.
         let (bucket, peer) = (self.bucket, &self.peer.name);
+        if let Some(store) = self.local.provisioning.as_ref() {
+            let relation = Relation::Undecided;
+            store.share_buckets(Request::Relate { bucket: bucket.into(), peer: peer.clone(), relation }).await?;
+        }
         Err(Error::Conflict(format!(
             "bucket {bucket} is in conflict with {peer}: both sites hold objects in it, and the two buckets have no common \
-             past. A merge cannot be undone. To merge them, run the following here, and then repeat this command.\n\n\
-             isthmus bucket resolve {bucket} --merge-with {peer}"
+             past. A merge cannot be undone. To merge them, run this here:\n\n\
+             isthmus bucket resolve {bucket} --merge-with {peer}\n{command}"
         )))
     }
 

@@ -7,6 +7,7 @@
 //! `inbound/receive/bucket.rs` is the peer's side.
 use super::schedule::{PEER_TIMEOUT, Schedule};
 use super::verify::Comparison;
+use crate::outbound::namesakes::NamesakeCheck;
 use crate::outbound::offers::Courier;
 use crate::outbound::refill::{Losses, Refill};
 use crate::outbound::send::far_end::FarEnd;
@@ -37,6 +38,7 @@ pub struct BucketWatcher {
     /// The site's data loss and resync state.
     pub refill: Arc<Refill>,
     pub(crate) courier: Arc<Courier>,
+    pub(crate) namesakes: Option<Arc<NamesakeCheck>>,
 }
 
 /// The bucket configurations last sent over a connection, and why the peer refused any of them.
@@ -128,6 +130,9 @@ impl BucketWatcher {
     ) -> anyhow::Result<Option<Vec<ConditionReport>>> {
         let route = link.watch.route.borrow().clone();
         let far_end = link.watch.far_end.borrow().clone();
+        if let (Some(namesakes), Some(route)) = (&self.namesakes, &route) {
+            Box::pin(namesakes.note_start(route.to_check())).await;
+        }
         let (Some(route), Some(far_end)) = (route, far_end) else {
             worker::postpone("until this process owns the link and the peer is connected");
             return Ok(None);
@@ -206,6 +211,9 @@ impl BucketWatcher {
             find_incompatibilities(&own, there.as_deref(), carries_lock, is_shared, &link.peer, &link.peer_bucket);
         conditions.extend(refused.map(|why| ReasonCode::DocumentsRefused.condition(why, false)));
         let Some(there) = there else { return Ok(Some(conditions)) };
+        if let Some(namesakes) = &self.namesakes {
+            conditions.extend(Box::pin(namesakes.condition(route.to_check(), &connection)).await);
+        }
 
         let are_compatible = conditions.is_empty();
         conditions.extend(self.follow_losses(link, &route, &there.stores).await);

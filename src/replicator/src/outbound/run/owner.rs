@@ -360,6 +360,7 @@ async fn start<'a>(
     // Nothing is sent until the loop has checked the conditions.
     let is_held = watch::Sender::new(true);
     let route = Route {
+        has_run: !is_new,
         id,
         claim,
         bucket: bucket.name,

@@ -4,6 +4,7 @@
 use super::copy_order::CopyOrder;
 use super::open_reads::OpenReads;
 use super::order::LinkOrder;
+use crate::outbound::namesakes::NamesakeCheck;
 use crate::outbound::offers::Courier;
 use crate::sharing::members::clearance::Clearance;
 use futures::StreamExt;
@@ -138,6 +139,8 @@ pub struct LinkLimits {
     pub(crate) clearance: Option<Arc<Clearance>>,
     /// Holds versions back until the peer enforces the restrictions of their bucket.
     pub(crate) courier: Option<Arc<Courier>>,
+    /// Holds versions back while they would merge two unrelated buckets.
+    pub(crate) namesakes: Option<Arc<NamesakeCheck>>,
     /// Bodies that are charged in advance take turns. Otherwise all would finish waiting together, and be sent as one burst.
     advance_turn: Arc<tokio::sync::Mutex<()>>,
     /// One version of the link waits for a transfer slot at a time, so that its backlog does not delay other links.
@@ -193,6 +196,7 @@ impl SiteLimits {
             order: Arc::default(),
             clearance: None,
             courier: None,
+            namesakes: None,
             advance_turn: Arc::default(),
             transfer_turn: Arc::default(),
         }

@@ -10,6 +10,7 @@ use super::limits::LinkLimits;
 use super::losses::LinkLosses;
 use super::open_reads::with_permit;
 use super::order::Passage;
+use crate::outbound::namesakes::CheckedLink;
 use isthmus_backend::external::Problem;
 use isthmus_backend::recovery_window::{RecoverableData, source_id};
 use isthmus_backend::source::Source;
@@ -48,6 +49,8 @@ pub struct Route {
     /// The side that the link reads: the local store or, for an import, the external bucket.
     pub source: Arc<dyn Source>,
     pub is_import: bool,
+    /// Whether the journal knew the link when this process took it.
+    pub has_run: bool,
     /// The rate limits that this link shares with others.
     pub limits: LinkLimits,
     /// Whether the link sends nothing, because it is suspended or stopping. Repairs must not be sent over it then.
@@ -61,6 +64,11 @@ pub struct Route {
 }
 
 impl Route {
+    /// Describes the link for the check that its buckets are related.
+    pub(crate) fn to_check(&self) -> CheckedLink<'_> {
+        CheckedLink { id: &self.id, bucket: &self.bucket, peer_bucket: &self.peer_bucket, has_run: self.has_run }
+    }
+
     /// Reads up to `limit` changes after `cursor` from the source bucket's change feed.
     ///
     /// # Errors
@@ -186,6 +194,12 @@ impl Route {
             return pushed;
         }
         let turn = self.limits.copies.turn(&version).await;
+        if let Some(namesakes) = &self.limits.namesakes
+            && !self.limits.clearance.as_ref().is_some_and(|it| it.applies(&self.id, &self.bucket))
+            && let Err(failure) = Box::pin(namesakes.clear(self.to_check(), connection)).await
+        {
+            return Pushed::Failed(failure);
+        }
         if let Some(courier) = &self.limits.courier
             && let Err(failure) = Box::pin(courier.clear(connection, &self.bucket, &self.peer_bucket)).await
         {

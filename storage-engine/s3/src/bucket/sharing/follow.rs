@@ -1,7 +1,7 @@
 //! Brings one bucket name up to date with all peers, and resolves its conflicts for an operator.
 use super::local::{self, Local};
 use super::write::Change;
-use super::{namesakes, values};
+use super::{namesakes, relations, values};
 use crate::bucket::setting;
 use crate::handler::S3Handler;
 use anyhow::{Context, bail, ensure};
@@ -304,7 +304,8 @@ impl Case {
             let mut step = merge::next_step(&ours, &theirs, usage);
             if matches!(&step, Some(Step::Refuse(Obstacle::Unrelated(differences))) if differences.is_empty()) {
                 let sample = Box::pin(namesakes::sample_to_publish(handler, self)).await?;
-                usage.has_unrelated_objects = namesakes::has_unrelated_objects(self, peer, &sample);
+                let relation = Box::pin(relations::load(&handler.objects, &local, &peer.name)).await?;
+                usage.has_unrelated_objects = namesakes::has_unrelated_objects(self, peer, &sample, relation);
                 step = merge::next_step(&ours, &theirs, usage);
                 self.sample = Some(sample);
             }

@@ -1,45 +1,43 @@
 //! Finds out whether a bucket may merge with a peer's bucket of the same name, with which it shares no ID.
 use super::follow::{Case, PeerCase};
 use super::local::Local;
+use super::relations;
 use super::rounds::Rounds;
 use crate::handler::S3Handler;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use storage_core::shared_buckets::Response;
 use storage_core::shared_buckets::notice::Consent;
+use storage_core::shared_buckets::past::{Past, Relation};
 use storage_core::shared_buckets::sample::{Sample, VERSIONS_MAX};
 use storage_object::{Error, ListQuery};
-
-/// The last question about a bucket that `isthmus replicate` wants to connect with a peer's.
-pub struct Proposal {
-    local_id: String,
-    /// Whether an operator has asked for the merge since.
-    is_allowed: bool,
-}
 
 fn digest(value: &Value) -> String {
     hex::encode(&Sha256::digest(value.to_string().as_bytes())[..8])
 }
 
-async fn read_sample(handler: &S3Handler, bucket: &str) -> Result<Sample, Error> {
-    let query = ListQuery { limit: VERSIONS_MAX, versions: true, ..ListQuery::default() };
+/// Returns the sample of the keys under a prefix, and the age of its oldest version in milliseconds.
+async fn read_sample(handler: &S3Handler, bucket: &str, prefix: String) -> Result<(Sample, u64), Error> {
+    let query = ListQuery { prefix, limit: VERSIONS_MAX, versions: true, ..ListQuery::default() };
     let page = Box::pin(handler.objects.reader.list(bucket, query)).await?;
     let mut sample = Sample { has_more: page.next.is_some(), ..Sample::default() };
+    let (now_millis, mut age_millis) = (handler.objects.now_millis(), 0);
     for entry in &page.entries {
         let key = &entry.version.key;
         let Some(birth) = &entry.version.birth else { continue };
+        age_millis = now_millis.saturating_sub(birth.order.hlc.millis()).max(age_millis);
         sample.versions.insert(digest(&json!([key, birth.order.hlc.bits(), birth.order.origin.as_str()])));
         if !entry.version.is_delete_marker() {
             sample.contents.insert(digest(&json!([key, birth.size_bytes, birth.etag])));
         }
     }
-    Ok(sample)
+    Ok((sample, age_millis))
 }
 
 /// Returns the sample for a bucket's notices. The published one stays while the bucket has objects, because under constant writes
 /// two stores would otherwise answer each other's new sample without end.
 pub async fn sample_to_publish(handler: &S3Handler, case: &Case) -> Result<Sample, Error> {
-    let fresh = read_sample(handler, &case.local.name).await?;
+    let (fresh, _) = read_sample(handler, &case.local.name, String::new()).await?;
     Ok(match &case.published_sample {
         Some(published) if !published.is_empty() && !fresh.is_empty() => published.clone(),
         _ => fresh,
@@ -47,11 +45,9 @@ pub async fn sample_to_publish(handler: &S3Handler, case: &Case) -> Result<Sampl
 }
 
 /// Whether merging the bucket with that of `peer` could mix the objects of unrelated buckets.
-pub fn has_unrelated_objects(case: &Case, peer: &PeerCase, sample: &Sample) -> bool {
+pub fn has_unrelated_objects(case: &Case, peer: &PeerCase, sample: &Sample, relation: Option<Relation>) -> bool {
     // A binding to a bucket that is gone without a tombstone means that the peer has lost its drives.
-    let written_flows =
-        case.flows.as_ref().map(|it| it.directions(&peer.name, &case.local.name, true, Consent::default()));
-    let has_replicated = peer.is_source || written_flows == Some((true, true));
+    let has_replicated = peer.is_source || relation == Some(Relation::Related);
     let their_sample = peer.theirs.as_ref().and_then(|theirs| theirs.sample.as_ref());
     if has_replicated || their_sample.is_some_and(|theirs| sample.is_related_to(theirs)) {
         return false;
@@ -67,29 +63,38 @@ pub fn has_unrelated_objects(case: &Case, peer: &PeerCase, sample: &Sample) -> b
     !sample.is_empty() || case.peers.iter().any(may_send_objects)
 }
 
-/// Answers the question of `isthmus replicate`, and remembers it for [`allow_merge`].
-pub async fn propose(rounds: &Rounds, bucket: String, peer: String) -> Result<Response, Error> {
-    let local_id = Local::read(&rounds.handler, &bucket).await?.notice.local_id.clone();
-    let sample = read_sample(&rounds.handler, &bucket).await?;
-
-    let mut state = rounds.state.lock();
-    let key = (bucket, peer);
-    if state.proposals.get(&key).is_some_and(|it| it.is_allowed && it.local_id == local_id) {
+/// Answers a link or `isthmus replicate` about the past of a bucket.
+pub async fn past(handler: &S3Handler, bucket: &str, peer: &str, prefix: String) -> Result<Response, Error> {
+    let local = Local::read(handler, bucket).await?;
+    if local.stored.held.is_none() {
         return Ok(Response::Done);
     }
-    state.proposals.insert(key, Proposal { local_id, is_allowed: false });
-    Ok(Response::Sample(sample))
+
+    let relation = relations::load(&handler.objects, &local, peer).await?;
+    if relation == Some(Relation::Related) {
+        return Ok(Response::Past(Past { relation, ..Past::default() }));
+    }
+    let (sample, age_millis) = read_sample(handler, bucket, prefix).await?;
+    Ok(Response::Past(Past { relation, sample, age_millis }))
 }
 
-/// Lets `isthmus replicate` merge a bucket with a peer's, and returns whether that command has asked. After a restart of the
-/// store, it refuses again.
-pub fn allow_merge(rounds: &Rounds, bucket: &str, peer: &str) -> bool {
-    let mut state = rounds.state.lock();
-    let notice = state.peers.get(peer).and_then(|it| it.exchange.ours(bucket));
-    if notice.is_some_and(|it| it.consent.is_given()) {
-        return false;
+/// Lets written rules merge a bucket with a peer's. Returns `None` if site replication decides that, or if neither a link nor
+/// `isthmus replicate` has asked about the two.
+pub async fn allow_merge(rounds: &Rounds, bucket: &str, peer: &str) -> Result<Option<Response>, Error> {
+    let (is_shared, has_rule) = {
+        let state = rounds.state.lock();
+        let notices = state.peers.get(peer).and_then(|it| it.exchange.ours(bucket).zip(it.exchange.theirs(bucket)));
+        let is_shared = notices.is_some_and(|(ours, theirs)| ours.agreed(theirs).is_given());
+        (is_shared, state.flows.as_ref().is_some_and(|it| it.directions(peer, bucket, true, Consent::default()).0))
+    };
+    if is_shared {
+        return Ok(None);
     }
-    let Some(proposal) = state.proposals.get_mut(&(bucket.to_owned(), peer.to_owned())) else { return false };
-    proposal.is_allowed = true;
-    true
+
+    let (objects, local) = (&rounds.handler.objects, Local::read(&rounds.handler, bucket).await?);
+    if relations::load(objects, &local, peer).await?.is_none() {
+        return Ok(None);
+    }
+    relations::raise(objects, &local, peer, Relation::Related).await?;
+    Ok(Some(if has_rule { Response::Done } else { Response::MergeAllowed }))
 }

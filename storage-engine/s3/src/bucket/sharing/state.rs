@@ -3,7 +3,6 @@ use super::bindings::{Bindings, page_of};
 use super::follow::Case;
 use super::leftovers::{Asked, Sweep};
 use super::local::Local;
-use super::namesakes::Proposal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,8 +47,6 @@ pub struct State {
     pub unsaved_selection: Option<Vec<Scope>>,
     /// The buckets that receive inventory reports.
     pub report_buckets: BTreeSet<String>,
-    /// The buckets that `isthmus replicate` has compared with a peer's, by the names of the bucket and the peer.
-    pub proposals: BTreeMap<(String, String), Proposal>,
 }
 
 #[derive(Default)]
