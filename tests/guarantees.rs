@@ -1,6 +1,7 @@
-//! Tests the rule options `conditionalWrites` and `synchronous` with real processes over a delayed network link.
+//! Tests conditional writes across sites and `synchronous` with real processes over a delayed network link.
 //!
 //! `delta` and `opentofu` use real clients from `target/tables`, which `.ci/run` and `just guarantees` install.
+mod automatic;
 mod conditional;
 mod crashes;
 mod delta;
@@ -26,6 +27,11 @@ fn decided_by(site: &str) -> Json {
     json!({"conditionalWrites": {"decidingSite": site}})
 }
 
+/// Returns the rule option that lets each site decide its own conditional writes.
+fn within_site() -> Json {
+    json!({"conditionalWrites": {"exclusive": "WithinSite"}})
+}
+
 /// Returns the rule option for synchronous replication.
 fn synchronous(peers: &str, timeout: &str, on_timeout: &str) -> Json {
     json!({"synchronous": {"peers": peers, "timeout": timeout, "onTimeout": on_timeout}})
@@ -39,7 +45,7 @@ fn both_options() -> Json {
 /// Returns the options for a test with a real client. `ISTHMUS_WITHOUT_OPTIONS=1` removes them, which shows whether the
 /// test notices.
 fn client_options() -> Json {
-    if std::env::var_os("ISTHMUS_WITHOUT_OPTIONS").is_some() { json!({}) } else { both_options() }
+    if std::env::var_os("ISTHMUS_WITHOUT_OPTIONS").is_some() { within_site() } else { both_options() }
 }
 
 /// Returns the number in an environment variable, or `default`.

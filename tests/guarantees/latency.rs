@@ -2,7 +2,7 @@
 //! write. It depends on the machine, so it is printed and not asserted: `just guarantees-latency`.
 use super::s3::content;
 use super::sites::{ROUND_TRIP, Sites};
-use super::{both_options, decided_by, size, synchronous};
+use super::{both_options, decided_by, size, synchronous, within_site};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -38,4 +38,24 @@ async fn prints_the_latency_of_forwarded_and_synchronous_writes() {
         let (median, p90) = (samples[samples.len() / 2], samples[samples.len() * 9 / 10]);
         println!("{name}: median {median:.1?}, 90th percentile {p90:.1?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a measurement"]
+async fn prints_what_an_automatic_role_adds_to_a_conditional_put() {
+    let cases = [Sites::start(within_site()).await, Sites::start(json!({})).await];
+    let body = content("body", 4096);
+    let mut samples = cases.each_ref().map(|_| Vec::new());
+    for round in 0..WARM_UP_ROUNDS + size("ISTHMUS_WRITES", 1_000) {
+        for (sites, samples) in cases.iter().zip(&mut samples) {
+            let began = Instant::now();
+            sites.all[0].orders().create(&format!("key/{round}"), &body).await.expect("the key is new");
+            samples.extend((round >= WARM_UP_ROUNDS).then(|| began.elapsed()));
+        }
+    }
+
+    samples.iter_mut().for_each(|samples| samples.sort());
+    let [local, exclusive] = samples.map(|samples| samples[samples.len() / 2]);
+    let percent = (exclusive.as_secs_f64() / local.as_secs_f64() - 1.0) * 100.0;
+    println!("median within one site {local:.2?}, across sites {exclusive:.2?}: {percent:+.1} %, goal at most +10 %");
 }

@@ -1,12 +1,11 @@
 //! Tests what operators see: live drills on rules with the options, and conflicts between conditional writes without them.
 use super::s3::{BUCKET, content};
 use super::sites::{ROUND_TRIP, Sites};
-use super::{both_options, decided_by};
+use super::{both_options, decided_by, within_site};
 use crate::harness::Site;
 use crate::harness::socket;
 use isthmus_drill::report::{Report, Verdict};
 use isthmus_report::answer::ConflictReport;
-use serde_json::json;
 use test_support::latency::LineState;
 
 /// Runs an `isthmus` command, and returns its standard output.
@@ -84,7 +83,7 @@ async fn a_site_loss_drill_does_not_force_the_role_of_an_asynchronous_rule() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn without_a_deciding_site_two_conditional_winners_are_a_conflict_of_their_own_kind() {
-    let sites = Sites::start(json!({})).await;
+    let sites = Sites::start(within_site()).await;
     sites.set_network(LineState::Reset);
     for site in sites.pair() {
         site.orders().create("lock", &content(site.name, 10)).await.unwrap();

@@ -166,7 +166,8 @@ impl Sites {
             }
             wires.push(wire);
         }
-        let sites = Sites { all, wires, has_options: options != json!({}), _root: root };
+        let sites =
+            Sites { all, wires, has_options: options != json!({}) && options != super::within_site(), _root: root };
         sites.all.iter().for_each(|site| sites.set_options(site, &options));
         sites
     }

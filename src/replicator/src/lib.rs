@@ -439,6 +439,7 @@ impl Replicator {
             let apply = async {
                 self.connections.apply(&set, &self.dial).await;
                 self.links.apply(set, &successors, &self.connections).await;
+                self.coordination.refresh();
                 self.links.may_start.send_replace(has_all_suspensions && knows_deletes);
                 documents.keep(&*self.shared.journal, &accepted).await
             };

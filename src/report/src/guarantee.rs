@@ -15,11 +15,11 @@ pub struct GuaranteeReport {
     pub rule: String,
     pub bucket: String,
     pub prefix: String,
-    /// The deciding site that the rule names; absent without `conditionalWrites`.
+    /// The deciding site that the rule names; absent if the sites choose it automatically.
     pub configured_site: Option<String>,
     /// The site that has the role, which a handover or takeover can make another one; absent until the sites have agreed.
     pub deciding_site: Option<String>,
-    /// Whether conditional writes can be decided; absent without `conditionalWrites`.
+    /// Whether conditional writes can be decided; absent until a rule names a deciding site or a client has sent one.
     pub conditional_writes: Option<OptionState>,
     /// Whether writes are replicated before they are acknowledged; absent without `synchronous`.
     pub synchronous: Option<OptionState>,
@@ -50,6 +50,11 @@ fn join_site_names(sites: &BTreeSet<String>) -> String {
     sites.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
 }
 
+/// Returns the command with which a site decides conditional writes without the site `lost`.
+fn takeover_from(lost: &str) -> String {
+    format!("isthmus failover take-over {lost} --force")
+}
+
 /// Says what happens to the writes of a synchronous rule that has too few peers.
 pub fn without_peers(continues: bool) -> &'static str {
     if continues { "writes continue asynchronously" } else { "writes get 503" }
@@ -72,9 +77,8 @@ impl OptionState {
 
     /// The state of conditional writes while the deciding site `site` cannot be reached.
     pub fn unreachable(site: &str) -> Self {
-        let message = format!(
-            "conditional writes get 503: site {site} does not answer; if it is lost, see `isthmus failover take-over`"
-        );
+        let remedy = takeover_from(site);
+        let message = format!("conditional writes get 503: site {site} does not answer; if it is lost, run: {remedy}");
         Self::new(false, "DecidingSiteUnreachable", message)
     }
 
@@ -91,6 +95,7 @@ impl OptionState {
                 format!("{sites} needs a rule with conditionalWrites and the same prefix, and a grant for this site");
             return failing("PeerLacksOption", why);
         }
+        let mut silent_awaited = role.waits_for.intersection(&role.silent).filter(|it| Some(*it) != site);
         match (site, disagreement) {
             (Some(site), _) if role.is_available && role.is_unserved => failing(
                 "DecidingSiteCannotSend",
@@ -99,7 +104,16 @@ impl OptionState {
             (Some(site), Some(disagreement)) if role.is_available => {
                 Self::new(true, "SitesDisagree", format!("site {site} decides until all sites agree; {disagreement}"))
             }
-            (Some(site), None) if role.is_available && *site != role.named => {
+            (Some(_), None) if role.is_available && !role.independent.is_empty() => {
+                let message = format!(
+                    "conditional writes work, but do not exclude those at {}; every site needs a bundled store of a release \
+                     after 0.4.0, a link to the deciding site, and a two-way rule with the same prefix and conditionalWrites \
+                     that sends all writes",
+                    join_site_names(&role.independent)
+                );
+                Self::new(true, "NotExclusive", message)
+            }
+            (Some(site), None) if role.is_available && !role.named.is_empty() && *site != role.named => {
                 let message =
                     format!("site {site} decides, but the rule names {}; set decidingSite: {site}", role.named);
                 Self::new(true, "DecidedElsewhere", message)
@@ -109,13 +123,15 @@ impl OptionState {
             (Some(site), _) if role.waits_for.is_empty() => {
                 failing("WaitingForSites", format!("site {site} has not started deciding yet"))
             }
-            (Some(site), _) => failing(
-                "WaitingForSites",
-                format!(
-                    "site {site} starts deciding once it has heard from {} and has their writes",
-                    join_site_names(&role.waits_for)
-                ),
-            ),
+            (Some(site), _) => {
+                let awaited = join_site_names(&role.waits_for);
+                let mut why =
+                    format!("site {site} starts deciding once it has heard from {awaited} and has their writes");
+                if let Some(lost) = silent_awaited.next() {
+                    why += &format!("; if {lost} is lost, run at {site}: {}", takeover_from(lost));
+                }
+                failing("WaitingForSites", why)
+            }
             (None, Some(disagreement)) => failing("SitesDisagree", format!("{disagreement}; name the same site")),
             (None, None) if role.silent.is_empty() => {
                 failing("WaitingForSites", format!("site {} has not heard from all sites yet", role.named))

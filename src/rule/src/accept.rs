@@ -6,7 +6,7 @@ mod changes;
 pub(super) mod migration;
 
 use super::resource::peer::{Inbound, PeerSpec, ReplicatorPeer, S3Peer};
-use super::resource::replication_rule::{Forward, Mode, Ordering, ReplicationRuleSpec, TransferClass};
+use super::resource::replication_rule::{Exclusive, Forward, Mode, Ordering, ReplicationRuleSpec, TransferClass};
 use super::resource::shared::{Bytes, CaKind, Duration, Switch};
 use super::resource::site::{SiteSpec, StoreS3};
 use super::resource::store_user::StoreUserSpec;
@@ -168,6 +168,7 @@ pub(super) fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rul
     let r = &spec.replicate;
     let rpo = spec.recovery_point_objective.as_ref();
     let (commit_order, is_per_key) = chosen_order(spec);
+    let (deciding_site, decides_locally) = chosen_decider(spec)?;
     Ok(Rule {
         uid: rule.metadata.uid.clone().unwrap_or_default(),
         name: rule.metadata.name.clone().unwrap_or_default(),
@@ -198,7 +199,8 @@ pub(super) fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rul
         brake_release: u64::try_from(spec.brake_release).unwrap_or(0),
         bandwidth: parse_rate("spec.bandwidthLimit", &spec.bandwidth_limit)?,
         rpo_millis: rpo.map(|rpo| parse_millis("spec.recoveryPointObjective", rpo)).transpose()?,
-        deciding_site: spec.conditional_writes.as_ref().map(|it| it.deciding_site.clone()),
+        deciding_site,
+        decides_locally,
         synchronous: spec.synchronous.as_ref().map(synchronous).transpose()?,
         suspend: spec.suspend,
         kms_key: spec.kms_key.clone(),
@@ -206,6 +208,17 @@ pub(super) fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rul
         awaits_default_forward: false,
         generation,
     })
+}
+
+/// Returns the deciding site that a rule names, and whether it lets each site decide for itself.
+fn chosen_decider(spec: &ReplicationRuleSpec) -> Result<(Option<String>, bool), UnusableField> {
+    let Some(chosen) = &spec.conditional_writes else { return Ok((None, false)) };
+    let decides_locally = chosen.exclusive == Some(Exclusive::WithinSite);
+    if decides_locally && chosen.deciding_site.is_some() {
+        let message = "with WithinSite each site decides for itself; remove it or decidingSite".into();
+        return Err(UnusableField { field: "spec.conditionalWrites.exclusive", message });
+    }
+    Ok((chosen.deciding_site.clone(), decides_locally))
 }
 
 /// Returns whether a rule asks for commit order, and whether it gives it up. `ordering: None` does neither, because the CRD

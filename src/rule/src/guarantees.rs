@@ -10,6 +10,11 @@ impl Rule {
         self.deciding_site.is_some() || self.synchronous.is_some()
     }
 
+    /// Whether the destinations get every write under the rule's prefix, which a deciding site needs.
+    pub fn sends_every_write(&self) -> bool {
+        missing_write(self).is_none()
+    }
+
     /// Whether each destination has every write that a client was told had succeeded.
     pub fn holds_every_acknowledged_write(&self) -> bool {
         self.synchronous.is_some_and(|it| !it.continues && (it.needs_all || self.destinations.len() == 1))
@@ -59,8 +64,12 @@ pub(super) fn check(rule: &Rule, set: &Resources, related: &[&Rule]) -> Result<(
 
 /// Returns a setting that a deciding site needs and the rule lacks.
 fn missing_setting(rule: &Rule) -> Option<&'static str> {
+    if rule.active_active { missing_write(rule) } else { Some("mode: ActiveActive") }
+}
+
+/// Returns a setting without which a rule leaves out some writes.
+fn missing_write(rule: &Rule) -> Option<&'static str> {
     let needs = [
-        (rule.active_active, "mode: ActiveActive"),
         (rule.filter.tags.is_empty(), "a filter without tags"),
         (rule.replicate.delete_markers, "replicate.deleteMarkers: Enabled"),
         (rule.replicate.existing_objects, "replicate.existingObjects: Enabled"),

@@ -48,6 +48,7 @@ impl Rule {
             bandwidth: None,
             rpo_millis: None,
             deciding_site: None,
+            decides_locally: false,
             synchronous: None,
             kms_key: None,
             recovery_window: None,

@@ -302,6 +302,8 @@ pub struct Rule {
     pub rpo_millis: Option<u64>,
     /// The siteID of the site that decides the conditional writes under the rule's prefix.
     pub deciding_site: Option<String>,
+    /// Whether the rule gives up exclusive conditional writes on purpose, so that they never need another site.
+    pub decides_locally: bool,
     /// The settings that make writes wait for the rule's destinations.
     pub synchronous: Option<Synchronous>,
     /// The SSE-KMS key that encrypts new replicas.

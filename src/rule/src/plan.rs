@@ -59,6 +59,14 @@ impl LinkView {
     pub fn is_ordered(&self) -> bool {
         self.rule.orders(&self.destination)
     }
+    /// Whether the peer writes the rule's keys too, and the sites choose the deciding site for them by themselves.
+    pub fn has_automatic_role(&self) -> bool {
+        let (rule, FarDoc::Site(peer)) = (&self.rule, &self.peer) else { return false };
+        // The bucket of a class travels in both directions, whatever the mode of its rule.
+        let is_two_way = rule.active_active || rule.is_derived() && peer.grant(&rule.bucket).is_some();
+        let has_own_choice = rule.deciding_site.is_some() || rule.decides_locally;
+        is_two_way && !has_own_choice && !rule.is_import() && self.site.external.is_none()
+    }
     /// The destination's name in the journal. If the Peer's site or the destination bucket changes, the name changes
     /// and the link starts from scratch.
     pub fn far_end(&self) -> String {
@@ -82,6 +90,11 @@ pub fn links(set: &Resources, site: &str) -> BTreeMap<LinkName, LinkView> {
 pub fn imports(set: &Resources, site: &str) -> BTreeMap<LinkName, LinkView> {
     let buckets: BTreeSet<&String> =
         set.rules.values().filter(|rule| rule.is_import()).map(|rule| &rule.bucket).collect();
+    links_of_buckets(set, site, &buckets)
+}
+
+/// Returns the links of a Site for some of its buckets.
+pub fn links_of_buckets(set: &Resources, site: &str, buckets: &BTreeSet<&String>) -> BTreeMap<LinkName, LinkView> {
     if buckets.is_empty() {
         return BTreeMap::new();
     }

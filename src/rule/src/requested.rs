@@ -52,7 +52,8 @@ impl Requested {
             bucket: text(&spec["bucket"]),
             filter: ObjectFilter { prefix: text(&spec["filter"]["prefix"]), tags },
             synchronous: has("synchronous").then_some(Synchronous { continues, ..Synchronous::default() }),
-            is_conditional: has("conditionalWrites"),
+            is_conditional: has("conditionalWrites")
+                && spec["conditionalWrites"] != serde_json::json!({"exclusive": "WithinSite"}),
             site: text(&spec["siteRef"]["name"]),
             ..Requested::default()
         })
@@ -83,7 +84,7 @@ impl Requested {
             rule: label(file),
             bucket: value("bucket")?,
             synchronous: value("synchronous").map(|_| Synchronous { continues, ..Synchronous::default() }),
-            is_conditional: value("conditionalWrites").is_some(),
+            is_conditional: value("conditionalWrites").is_some() && value("exclusive").as_deref() != Some("WithinSite"),
             is_malformed: true,
             ..Requested::default()
         })

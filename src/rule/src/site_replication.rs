@@ -6,7 +6,7 @@ use super::accept::{UnusableField, is_on, parse_duration, parse_rate};
 use super::bucket_class::Class;
 use super::cause::ProblemCause;
 use super::days::window_days;
-use super::resource::replication_rule::{Ordering, TransferClass};
+use super::resource::replication_rule::{Exclusive, Ordering, TransferClass};
 use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
 use super::uid::derive_uid;
 use super::{Destination, Direction, Filter, Grant, Objection, PeerDoc, Replicate, Resources, Rule, SiteDoc};
@@ -96,6 +96,10 @@ impl SiteGroup {
             bandwidth: parse_rate("spec.template.bandwidthLimit", &template.bandwidth_limit)?,
             rpo_millis: template.recovery_point_objective.as_ref().and_then(parse_duration),
             deciding_site: None,
+            decides_locally: template
+                .conditional_writes
+                .as_ref()
+                .is_some_and(|it| it.exclusive == Some(Exclusive::WithinSite)),
             synchronous: None,
             kms_key: None,
             recovery_window: None,
@@ -204,6 +208,9 @@ impl SiteGroup {
         if let Some(ordering) = spec.template.ordering.as_ref().filter(|_| direction != PeerDirection::Send) {
             options
                 .push(format!("ordering {}", if *ordering == Ordering::CommitOrder { "commit-order" } else { "none" }));
+        }
+        if is_both && self.rule.decides_locally {
+            options.push("exclusive within-site".into());
         }
         let switches = [
             ("settings", is_on(&spec.settings), is_both),

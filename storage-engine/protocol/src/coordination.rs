@@ -13,6 +13,8 @@ pub enum Request {
     Report { links: Vec<LinkState> },
     /// Reports that a destination has stored a change.
     Receipt(Box<Receipt>),
+    /// Asks which prefixes have a saved role. The store waits up to `wait_millis` while their number is `known`.
+    Claims { known: usize, wait_millis: u64 },
     /// Asks what this site knows about the deciding site of a prefix.
     View { bucket: String, prefix: String },
     /// Passes on what `site` knows about the deciding site of a prefix, and asks what this site knows afterwards.
@@ -45,6 +47,8 @@ pub enum Request {
 pub enum Reply {
     Done,
     Status(Status),
+    /// The bucket and the prefix of each saved role.
+    Claims(BTreeSet<(String, String)>),
     View(Option<RoleView>),
     Moved(RoleTerm),
     IsDeposed(bool),
@@ -164,7 +168,7 @@ pub struct RoleTerm {
 /// What one site knows about the deciding site of a prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleView {
-    /// The deciding site that this site's resources name.
+    /// The deciding site that this site's resources name. It is empty if the site is chosen automatically.
     pub named: String,
     /// The sites to which this site replicates the prefix.
     pub peers: BTreeSet<String>,
@@ -180,6 +184,9 @@ pub struct RoleView {
     /// The peers to which this site's links cannot send. A client there cannot see the write that it lost against.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unserved: BTreeSet<String>,
+    /// Whether a link of this site has a backlog, which postpones an automatic move.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_behind: bool,
 }
 
 /// The state of the deciding sites and synchronous rules of all buckets.
@@ -196,7 +203,7 @@ pub struct Status {
 pub struct RoleStatus {
     pub bucket: String,
     pub prefix: String,
-    /// The deciding site that this site's resources name.
+    /// The deciding site that this site's resources name. It is empty if the site is chosen automatically.
     pub named: String,
     pub term: Option<RoleTerm>,
     /// Whether the term's site is this one and decides, or has recently said that it decides.
@@ -211,6 +218,9 @@ pub struct RoleStatus {
     pub without_option: BTreeSet<String>,
     /// The sites whose resources name another deciding site than `named`, each with that site.
     pub disagreeing: BTreeMap<String, String>,
+    /// The sites that cannot take part in an automatic role, and so decide their conditional writes themselves.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub independent: BTreeSet<String>,
 }
 
 /// The state of one rule's synchronous replication.

@@ -93,7 +93,7 @@ fn outcome(role: &MovedRole, report: Option<&GuaranteeReport>) -> Outcome {
     if let Some(state) = report.synchronous.filter(|state| state.works == Some(false)) {
         warnings.push(format!("rule {rule} is synchronous: {}; see its onTimeout", state.message));
     }
-    if role.refusal.is_none() && report.configured_site.as_ref() != Some(to) {
+    if role.refusal.is_none() && report.configured_site.as_ref().is_some_and(|named| named != to) {
         warnings.push(format!("to keep {to}, set conditionalWrites.decidingSite: {to} in the rules of all sites"));
     }
     let is_deciding = state.works == Some(true) && report.deciding_site.as_ref() == Some(to);

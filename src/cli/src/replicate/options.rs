@@ -63,6 +63,10 @@ pub(crate) struct SiteOptions {
     /// Answer 404 for an object that has not arrived yet.
     #[arg(long, conflicts_with = "read_from_peers", help_heading = HEADING)]
     no_read_from_peers: bool,
+    /// Let each site decide its own conditional writes with `within-site`. They then never need another site, but two sites can
+    /// grant the same lock. The default is across-sites.
+    #[arg(long, value_name = "WHERE", value_parser = ["across-sites", "within-site"], help_heading = HEADING)]
+    exclusive: Option<String>,
     /// Set each bucket's recovery point objective, such as 5m, or `none`.
     #[arg(long, value_name = "DURATION", help_heading = HEADING)]
     rpo: Option<String>,
@@ -122,6 +126,7 @@ impl SiteOptions {
         let window = |window: Window| json!(window.days().map(|days| format!("{days}d")));
         // Only the site knows whether it may be without a recovery window.
         let recovery = |value: Window| if value == Window::None { json!(window::NONE) } else { window(value) };
+        let exclusive = |option: &str| json!((option == "within-site").then(|| json!({"exclusive": "WithinSite"})));
         let fields = [
             ("buckets.include", list(&self.include)),
             ("buckets.exclude", list(&self.exclude)),
@@ -132,6 +137,7 @@ impl SiteOptions {
             ("recoveryWindow", self.recovery_window.map(recovery)),
             ("template.readFromPeers", switch(self.read_from_peers, self.no_read_from_peers)),
             ("template.ordering", self.ordering.as_deref().map(|option| json!(ordering_value(option)))),
+            ("template.conditionalWrites", self.exclusive.as_deref().map(exclusive)),
             ("template.recoveryPointObjective", self.rpo.as_ref().map(text)),
             ("template.bandwidthLimit", self.bandwidth_limit.as_ref().map(text)),
         ];

@@ -30,8 +30,8 @@ pub async fn run(args: &Args) -> u8 {
         0 => say!("NONE  no conflicts seen"),
         n if conditional > 0 => say!(
             "CONFLICTS  {n} shown, newest first. In {conditional} of them, conditional writes succeeded at two sites, so a \
-             commit or lock may be lost. Recover the older version, and set spec.conditionalWrites in the rules \
-             if they lack it."
+             commit or lock may be lost. Recover the older version, and check `isthmus status` and \
+             conditionalWrites in the rules."
         ),
         n if unknown > 0 => say!(
             "CONFLICTS  {n} shown, newest first. In {unknown} of them, a version cannot be read, so it is not known whether \

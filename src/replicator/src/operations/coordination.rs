@@ -1,8 +1,10 @@
-//! Connects the local store with other sites for the rules that have `conditionalWrites` or `synchronous`. The store makes
+//! Connects the local store with other sites for conditional writes and synchronous replication. The store makes
 //! all decisions (`storage_object::coordination`), and this module only carries messages.
 //!
 //! `heartbeat` tells the store how far the links are, `gossip` exchanges the sites' views on the deciding site, `forward`
-//! carries conditional writes there, and `command` moves the role. Without such a rule, nothing runs.
+//! carries conditional writes there, and `command` moves the role. They run only for the rules that have an option, and for
+//! the prefixes in `claims`.
+mod claims;
 mod command;
 mod forward;
 mod gossip;
@@ -14,11 +16,10 @@ use crate::outbound::links::Links;
 use crate::outbound::refill::Refill;
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::push::link_name;
-use crate::state::destinations;
 use isthmus_backend::Store;
 use isthmus_peer::client::Connection;
 use isthmus_report::guarantee::{GuaranteeReport, OptionState, without_peers};
-use isthmus_rule::plan::{self, LinkName, LinkView};
+use isthmus_rule::plan::{LinkName, LinkView};
 use isthmus_rule::requested::Requested;
 use isthmus_rule::{Resources, Rule};
 use parking_lot::Mutex;
@@ -33,16 +34,24 @@ use tokio::time::Instant;
 /// How long the store's last status is shown. It is renewed several times per second.
 const STATUS_VALID: Duration = Duration::from_secs(5);
 
-/// A link whose rule has one of the options.
+/// A link whose rule has one of the options, or whose keys have an automatic role.
 struct OptionLink {
     name: LinkName,
     view: LinkView,
     /// The ID under which the store knows the link's destination.
     destination: String,
+    /// Whether the link sends keys that have an automatic role.
+    is_claimed: bool,
+    /// Whether it sends every write of that role, so that its peer can take part.
+    carries_claim: bool,
 }
 
 impl OptionLink {
     fn has_deciding_site(&self) -> bool {
+        self.has_named_site() || self.carries_claim
+    }
+
+    fn has_named_site(&self) -> bool {
         self.view.rule.deciding_site.is_some()
     }
 }
@@ -65,6 +74,9 @@ pub(crate) struct Coordination {
     refill: Arc<Refill>,
     elsewhere: Arc<Elsewhere>,
     option_links: watch::Sender<Arc<[OptionLink]>>,
+    claims: Mutex<claims::Claims>,
+    /// Whether some rule could have an automatic role.
+    may_have_claims: watch::Sender<bool>,
     /// The options that rules ask for, but that are not in effect.
     unmet: Mutex<Vec<Requested>>,
     known: Mutex<Known>,
@@ -75,24 +87,40 @@ pub(crate) struct Coordination {
 impl Coordination {
     pub fn new(status: &LinkStatus, refill: Arc<Refill>, elsewhere: Arc<Elsewhere>) -> Self {
         let LinkStatus { site, store, clock, links, .. } = status.clone();
-        let (option_links, unmet, known, answered) = Default::default();
-        Coordination { site, store, clock, links, refill, elsewhere, option_links, unmet, known, answered }
+        let (option_links, claims, may_have_claims, unmet, known, answered) = Default::default();
+        Coordination {
+            site,
+            store,
+            clock,
+            links,
+            refill,
+            elsewhere,
+            option_links,
+            claims,
+            may_have_claims,
+            unmet,
+            known,
+            answered,
+        }
     }
 
     /// Takes the links with options from a new rule set, and the options that it does not provide.
     pub fn apply(&self, set: &Resources, unmet: Vec<Requested>) {
         // An external store cannot refuse writes, so its rules are only reported as rejected.
         *self.unmet.lock() = if self.store.external().is_some() { Vec::new() } else { unmet };
-        let links = set.rules.values().any(Rule::has_guarantees).then(|| plan::links(set, &self.site));
-        let links = links.into_iter().flatten().filter(|(_, view)| view.rule.has_guarantees());
-        let with_id = |(name, view)| OptionLink { destination: destinations::id_of(&view), name, view };
-        self.option_links.send_replace(links.map(with_id).collect());
+        let may_be_two_way = set.rules.values().any(|rule| rule.active_active || rule.is_derived());
+        self.may_have_claims.send_replace(may_be_two_way && self.store.external().is_none());
+        let claimed = self.claims.lock();
+        self.option_links.send_replace(claims::option_links(set, &self.site, &claimed));
     }
 
     /// Runs until the future is dropped.
     pub async fn run(&self) {
-        self.links_where(|_| true).await;
-        tokio::join!(self.send_heartbeats(), self.gossip(), self.forward_writes());
+        let carry_messages = async {
+            self.links_where(|_| true).await;
+            tokio::join!(self.send_heartbeats(), self.gossip(), self.forward_writes());
+        };
+        tokio::join!(self.follow_claims(), carry_messages);
     }
 
     /// Returns the links with options, as soon as one of them is `wanted`.
@@ -124,7 +152,7 @@ impl Coordination {
         }
     }
 
-    /// Reports on each rule that has an option.
+    /// Reports on each rule that has an option or an automatic role.
     pub fn reports(&self) -> Vec<GuaranteeReport> {
         let links = self.option_links.borrow().clone();
         let mut by_rule: BTreeMap<&str, Vec<&OptionLink>> = BTreeMap::new();
@@ -147,7 +175,7 @@ impl Coordination {
                 report.synchronous = Some(OptionState::not_in_effect(without_peers(settings.continues)));
             }
         }
-        reports.into_values().collect()
+        reports.into_values().filter(|report| report.options().next().is_some()).collect()
     }
 
     /// Describes a role. The store learns of a lost connection only from seconds of silence, but writes fail at once.
@@ -171,7 +199,9 @@ impl Coordination {
         };
         let (bucket, prefix) = (&rule.bucket, &rule.filter.prefix);
         let role = status.and_then(|it| it.roles.iter().find(|it| (&it.bucket, &it.prefix) == (bucket, prefix)));
-        let role = role.filter(|role| Some(&role.named) == rule.deciding_site.as_ref());
+        let is_automatic = links.iter().any(|link| link.is_claimed);
+        let named = rule.deciding_site.as_deref().or(is_automatic.then_some(""));
+        let role = role.filter(|role| Some(role.named.as_str()) == named);
         let synchronous = status.and_then(|it| it.synchronous.iter().find(|it| it.rule == rule.name));
         let synchronous = synchronous.filter(|_| rule.synchronous.is_some());
         GuaranteeReport {
@@ -180,10 +210,10 @@ impl Coordination {
             prefix: prefix.clone(),
             configured_site: rule.deciding_site.clone(),
             deciding_site: role.and_then(|role| Some(role.term.as_ref()?.site.clone())),
-            conditional_writes: rule.deciding_site.as_ref().map(|_| match role {
-                Some(role) => self.role_state(role, links),
-                None => otherwise.clone(),
-            }),
+            conditional_writes: match role {
+                Some(role) => Some(self.role_state(role, links)),
+                None => rule.deciding_site.as_ref().map(|_| otherwise.clone()),
+            },
             is_degraded: synchronous.filter(|it| it.is_degraded || !it.has_unconfirmed_past).map(|it| it.is_degraded),
             synchronous: rule.synchronous.map(|settings| match synchronous {
                 Some(status) => OptionState::of_synchronous(status, settings.continues),

@@ -14,7 +14,7 @@ use isthmus_rule::requested::Requested;
 use isthmus_rule::{FarDoc, Resources};
 use sha2::{Digest, Sha256};
 use std::time::Duration;
-use storage_core::feed::delivery::{Destination, Destinations, Guarantees, Selection, Synchronous};
+use storage_core::feed::delivery::{Destination, Destinations, Guarantees, OtherWriter, Selection, Synchronous};
 use storage_core::worker::{self, Worker};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -91,6 +91,11 @@ fn destination(view: &LinkView) -> Destination {
             sends_object_lock: rule.replicate.object_lock,
             synchronous: rule.synchronous,
             deciding_site: rule.deciding_site.clone(),
+        }),
+        writer: view.has_automatic_role().then(|| OtherWriter {
+            rule: rule.name.clone(),
+            site: view.peer.site_id(),
+            gets_every_write: rule.sends_every_write(),
         }),
     }
 }

@@ -56,6 +56,7 @@ fn rule(name: &str, peers: &[&str]) -> Rule {
         bandwidth: None,
         rpo_millis: None,
         deciding_site: None,
+        decides_locally: false,
         synchronous: None,
         kms_key: None,
         recovery_window: None,

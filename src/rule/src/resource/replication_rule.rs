@@ -117,13 +117,26 @@ impl Default for Brake {
 fn is_zero(number: &i64) -> bool {
     *number == 0
 }
-/// The site that decides conditional writes.
+/// Where conditional writes are decided.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConditionalWrites {
     /// The siteID of this site or of a peer that the prefix is replicated to. Changing it at all sites hands the role over without loss.
+    /// Every site needs it with the same prefix. Requires mode ActiveActive. Default: the active site, or else the site whose clients
+    /// use conditional writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
-    pub deciding_site: String,
+    pub deciding_site: Option<String>,
+    /// With WithinSite, this site decides for itself. Its conditional writes then never need another site, and two sites can grant
+    /// the same lock. Default: AcrossSites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exclusive: Option<Exclusive>,
+}
+/// Which conditional writes exclude each other.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, JsonSchema)]
+pub enum Exclusive {
+    AcrossSites,
+    WithinSite,
 }
 /// How many destinations must have a write before it is acknowledged.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
@@ -299,9 +312,8 @@ pub struct ReplicationRuleSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('24h')").message("recoveryPointObjective must be between 1s and 24h"))]
     pub recovery_point_objective: Option<Duration>,
-    /// Makes one site decide the conditional writes (If-Match, If-None-Match) under the rule's prefix, so that they are
-    /// exclusive across sites. Every site needs it with the same prefix and decidingSite. Requires mode ActiveActive.
-    /// Default: each site decides for itself.
+    /// Changes which site decides the conditional writes (If-Match, If-None-Match) under the rule's prefix.
+    /// Default: with mode ActiveActive, one site is chosen automatically and decides for all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conditional_writes: Option<ConditionalWrites>,
     /// Acknowledges a write that the rule replicates only after destinations have stored it. Default: replication is

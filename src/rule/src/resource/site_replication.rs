@@ -96,6 +96,10 @@ pub struct Template {
     /// buckets, and replaces other templates for those that it lists by name. Default: CommitOrder between bundled stores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordering: Option<Ordering>,
+    /// Changes where the conditional writes (If-Match, If-None-Match) of two-way buckets are decided. Default: one site is chosen
+    /// automatically for each bucket and decides for all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conditional_writes: Option<Exclusivity>,
     /// No effect; remove it.
     #[serde(default, skip_serializing_if = "is_obsolete")]
     pub brake: Brake,
@@ -119,12 +123,22 @@ impl Default for Template {
             read_from_peers: off(),
             transfer_class: TransferClass::default(),
             ordering: None,
+            conditional_writes: None,
             brake: Brake::default(),
             hold_recoverable_deletes: None,
             bandwidth_limit: None,
             recovery_point_objective: None,
         }
     }
+}
+
+/// Which conditional writes exclude each other.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
+pub struct Exclusivity {
+    /// With WithinSite, this site decides for itself. Its conditional writes then never need another site, and two sites can grant
+    /// the same lock. Default: AcrossSites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exclusive: Option<super::replication_rule::Exclusive>,
 }
 
 /// The settings of single buckets.

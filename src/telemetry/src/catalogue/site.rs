@@ -28,7 +28,7 @@ pub(super) const SITE: Section = Section {
             "How long a bucket or its settings, and the accounts, may have differed from the peer's. Absent if unknown";
         Gauge member_buckets [peer, state]: "Selected buckets that are `shared`, `pending`, in `conflict` or `skipped`";
         Gauge rule_conditional_writes_available, rule_deciding [rule, bucket]:
-            "For a rule with `conditionalWrites`: 1 if any site decides its conditional writes, and 1 if this site does";
+            "For a rule with a deciding site: 1 if any site decides its conditional writes, and 1 if this site does";
         Gauge rule_synchronous_available, rule_synchronous_degraded [rule, bucket]:
             "For a rule with `synchronous`: 1 if writes can be replicated before they are acknowledged, and 1 if \
              acknowledged writes are not at enough peers (`onTimeout: Continue`)";

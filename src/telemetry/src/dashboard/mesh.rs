@@ -57,7 +57,7 @@ fn verdicts() -> Vec<Panel> {
         Panel::number("How many conflicts occurred in the last 24 h?", Unit::Versions, "guides/consistent-replicas.md")
             .advice(
                 "Both versions are kept, and `isthmus rule conflicts` shows which one is the newer. The kind \
-                 `conditional_write` can mean a lost commit or lock: set `conditionalWrites` in the rules.",
+                 `conditional_write` can mean a lost commit or lock: see `isthmus status`.",
             )
             .asks("{{kind}}", "sum by (kind) (increase(isthmus_conflicts_total[24h]))")
             .worse_from(100.0, 10_000.0),

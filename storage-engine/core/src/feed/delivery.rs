@@ -83,6 +83,20 @@ pub struct Destination {
     /// The options that make writes wait for the destination, if it has any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guarantees: Option<Guarantees>,
+    /// The destination's site, if it writes to the bucket too and the deciding site is chosen automatically.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writer: Option<OtherWriter>,
+}
+
+/// Another site whose conditional writes must exclude those of this site, although no rule names a deciding site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OtherWriter {
+    /// The name of the replication rule.
+    pub rule: String,
+    /// The ID of the site.
+    pub site: String,
+    /// Whether the rule sends every write under its prefix. A site that gets only some cannot decide for this one.
+    pub gets_every_write: bool,
 }
 
 /// The options of a destination that make writes wait for it, and what the store must know to apply them.

@@ -232,6 +232,13 @@ impl FailoverRoles {
         groups.filter(|it| it.buckets().contains(bucket)).flat_map(|it| it.term.excused.clone()).collect()
     }
 
+    /// Whether a group lets only this site accept writes to a bucket.
+    pub(crate) fn is_only_active(&self, bucket: &str) -> bool {
+        let saved = self.saved.borrow();
+        let mut groups = saved.iter().flat_map(BTreeMap::values).map(Saved::in_force).filter(|it| it.is_in_use());
+        groups.any(|it| it.term.active.as_ref() == Some(&it.site) && it.term.buckets.contains(bucket))
+    }
+
     fn group(&self, name: &str) -> Option<Group> {
         self.saved.borrow().as_ref()?.get(name).map(|saved| saved.group.clone())
     }

@@ -1,15 +1,16 @@
 //! Writes whose result depends on other sites: conditional writes that one site decides, and synchronous replication.
 //!
-//! Both are options of a bucket's replication destinations, and a bucket without them never gets past
+//! Both follow from a bucket's replication destinations. A plain write to a bucket without options never gets past
 //! [`Coordinator::policy`]. The store does not connect to other sites. Its replicators call [`Self::coordinate`] to report on
 //! their links, to carry messages, and to fetch the conditional writes that another site must decide.
 //!
 //! - `policy` derives the options of a key from the destinations, and `links` keeps what the replicators report.
 //! - `synchronous` holds back a response until enough destinations have the write.
-//! - `role` is the pure protocol that chooses the deciding site, and `roles` saves its state.
+//! - `role` is the pure protocol that chooses the deciding site, `roles` saves its state, and `claims` lists the saved roles.
 //! - `forward` routes a conditional write to that site through `queue`, and `decide` commits it there.
 //!
 //! docs/design/conditional-writes.md explains why the protocol is safe.
+mod claims;
 mod decide;
 mod forward;
 mod links;
@@ -27,13 +28,15 @@ pub use storage_protocol::coordination::{
 };
 pub(crate) use synchronous::{Admitted, Expected};
 
+use self::policy::Scope;
 use super::replica::Replicas;
 use crate::metadata::bucket::Buckets;
 use crate::metadata::feed::Feed;
 use crate::metadata::site_roles::FailoverRoles;
 use crate::metadata::system::SystemObjects;
 use crate::pool::Sets;
-use crate::{Body, Error};
+use crate::{Body, Bucket, Error, Versioning};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::feed::delivery::Destinations;
@@ -62,6 +65,7 @@ pub struct Coordinator {
     links: links::Links,
     waiters: synchronous::Waiters,
     roles: roles::Roles,
+    claims: claims::Claims,
     queue: queue::Queue,
     pub site_roles: FailoverRoles,
 }
@@ -70,9 +74,9 @@ impl Coordinator {
     pub(crate) fn new(replicas: Arc<Replicas>, feed: Arc<Feed>) -> Self {
         let Replicas { sets, system, buckets, .. } = &*replicas;
         let (sets, system, buckets) = (sets.clone(), system.clone(), buckets.clone());
-        let (links, waiters, roles, queue) = Default::default();
+        let (links, waiters, roles, claims, queue) = Default::default();
         let site_roles = FailoverRoles::new(sets.clone(), system.clone(), feed.clone(), buckets.clone());
-        Coordinator { site_roles, sets, system, buckets, feed, replicas, links, waiters, roles, queue }
+        Coordinator { site_roles, sets, system, buckets, feed, replicas, links, waiters, roles, claims, queue }
     }
 
     /// Executes a replicator's request. `body` is the data of [`Request::Decide`], and the returned body is that of
@@ -95,6 +99,9 @@ impl Coordinator {
             Request::Receipt(receipt) => {
                 waiters.deliver(&receipt);
                 Reply::Done
+            }
+            Request::Claims { known, wait_millis } => {
+                Reply::Claims(self.await_claims(known, Duration::from_millis(wait_millis).min(POLL_MAX)).await?)
             }
             Request::View { bucket, prefix } => Reply::View(self.role_view(&bucket, &prefix).await?),
             Request::Hear { bucket, prefix, site, view, is_complete } => {
@@ -129,6 +136,23 @@ impl Coordinator {
         Ok(policy.filter(|_| IS_EXEMPT.try_with(|()| ()).is_err()).map(|policy| self.with_excused_sites(policy)))
     }
 
+    /// Like [`Self::policy`], but also for a bucket whose rules have no option, because it may have an automatic role.
+    async fn conditional_policy(&self, bucket: &str) -> Result<Option<Policy>, Error> {
+        let destinations = self.feed.destinations_and_placeholders(bucket).await?;
+        let destinations = destinations.filter(|_| IS_EXEMPT.try_with(|()| ()).is_err());
+        Ok(destinations.map(|destinations| self.with_excused_sites(Policy::new(bucket, destinations))))
+    }
+
+    /// Returns what a conditional write of `key` needs to find its deciding site, or `None` if no other site writes the key.
+    pub(crate) async fn conditional_scope(&self, bucket: &Bucket, key: &str) -> Result<Option<(Policy, Scope)>, Error> {
+        let Some(policy) = self.conditional_policy(&bucket.name).await? else { return Ok(None) };
+
+        // A null version cannot be forwarded. That is an error only where a rule has asked for a deciding site.
+        let is_versioned = bucket.versioning == Versioning::Enabled;
+        let scope = policy.any_scope_of(key).filter(|scope| is_versioned || !scope.is_automatic());
+        Ok(scope.map(|scope| (policy, scope)))
+    }
+
     /// Lets the synchronous rules continue without the sites that a failover has excused.
     fn with_excused_sites(&self, mut policy: Policy) -> Policy {
         policy.excused = self.site_roles.excused(&policy.bucket);
@@ -138,12 +162,16 @@ impl Coordinator {
     /// Acts on the reported state of the links, and describes the options of all buckets.
     async fn coordination_status(&self) -> Result<Status, Error> {
         let (mut roles, mut synchronous) = (Vec::new(), Vec::new());
-        for (bucket, destinations) in self.feed.all_destinations().await? {
-            let Some(policy) = Policy::of(&bucket, destinations) else { continue };
-            for scope in policy.scopes() {
-                roles.push(self.advance_role(&scope).await?);
+        let mut buckets = BTreeSet::from_iter(self.feed.buckets_with_guarantees().await?);
+        buckets.extend(self.claimed().await?.into_iter().map(|(bucket, _)| bucket));
+        for bucket in buckets {
+            let Some(policy) = self.conditional_policy(&bucket).await? else { continue };
+            for scope in policy.all_scopes() {
+                if !scope.is_automatic() || self.is_claimed(&scope).await? {
+                    roles.push(self.advance_role(&scope).await?);
+                }
             }
-            synchronous.extend(self.synchronous_status(&self.with_excused_sites(policy)));
+            synchronous.extend(self.synchronous_status(&policy));
         }
         Ok(Status { barrier: self.links.issue(self.sets.clock.now_millis()), roles, synchronous })
     }

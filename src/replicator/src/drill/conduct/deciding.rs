@@ -1,7 +1,7 @@
 //! Rehearses the options of a live drill's rules: moves the role of the deciding site to the peer and back, and notes what a
 //! real failure would need from an operator.
 //!
-//! A switchover hands the role over. A site loss leaves it, because a forced takeover could lose real writes.
+//! A switchover hands a named role over, and an automatic one follows the clients. A site loss leaves it, because a forced takeover could lose real writes.
 use super::Conductor;
 use anyhow::{anyhow, bail};
 use isthmus_drill::Type;
@@ -39,7 +39,7 @@ impl Conductor {
                     "conditional writes of rule {name} need `isthmus failover take-over --force` at {peer}; the drill did \
                      not run it, because {peer} may lack acknowledged writes"
                 ));
-            } else {
+            } else if rule.deciding_site.is_some() {
                 figures.roles.push(RoleRehearsal { rule: name.clone(), ..RoleRehearsal::default() });
             }
         }

@@ -85,9 +85,9 @@ impl SiteReceiver {
     /// make that site confirm a write to its client.
     pub(super) async fn check_not_deposed(&self, site: &str, bucket: &str, version: &Version) -> Result<(), Ack> {
         let is_conditional = version.birth.as_ref().is_some_and(|birth| birth.is_conditional());
-        let has_deciding_site =
-            || self.read(|set, index| index.rules(set, bucket).any(|it| it.deciding_site.is_some()));
-        if !is_conditional || !has_deciding_site() {
+        // Under an automatic role, only a synchronous rule makes a client wait for the acknowledgement.
+        let has_options = || self.read(|set, index| index.rules(set, bucket).any(|it| it.has_guarantees()));
+        if !is_conditional || !has_options() {
             return Ok(());
         }
 

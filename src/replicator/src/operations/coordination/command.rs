@@ -3,8 +3,16 @@ use super::{Coordination, OptionLink};
 use crate::error::AdminError;
 use isthmus_backend::Error;
 use isthmus_report::guarantee::{MovedRole, RoleMove};
+use std::time::Duration;
 use storage_object::coordination::{Reply, Request, RoleView};
 use storage_object::site_roles::FailoverTerm;
+use tokio::time::{Instant, sleep};
+
+/// How long a forced move of an automatic role waits for the store to find a disconnected peer silent. The status prints the
+/// command as soon as the connection is lost.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
+/// The pause between two attempts meanwhile.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The states of this site and of its link to the peer that can make a move unsafe.
 #[derive(Clone, Copy, Default)]
@@ -56,14 +64,25 @@ impl Coordination {
     ) -> Result<Vec<MovedRole>, AdminError> {
         let links = self.option_links.borrow().clone();
         let is_meant = |link: &&OptionLink| {
-            link.has_deciding_site() && link.name.peer == peer && rule.is_none_or(|rule| link.view.rule.name == rule)
+            // The status names a site by its ID, which can differ from the name of its Peer.
+            let is_peer = link.name.peer == peer || link.view.peer.site_id() == peer;
+            link.has_deciding_site() && is_peer && rule.is_none_or(|rule| link.view.rule.name == rule)
         };
-        let mut moved = Vec::new();
+        let (mut moved, deadline) = (Vec::new(), Instant::now() + SILENCE_TIMEOUT);
         for link in links.iter().filter(is_meant) {
+            if link.is_claimed && rule.is_none() && self.is_decided_by_third(link, &links).await? {
+                continue;
+            }
             let (own, other) = (link.view.site.site_id.clone(), link.view.peer.site_id());
             let to = if how == RoleMove::HandOver { other } else { own };
             let mut role = MovedRole { rule: link.view.rule.name.clone(), to, ..MovedRole::default() };
-            match self.move_role(link, how, &mut role).await {
+            let awaits_silence = how == RoleMove::Force && link.is_claimed && self.connection(link).is_none();
+            let mut result = self.move_role(link, how, &mut role).await;
+            while awaits_silence && matches!(result, Err(Error::Conflict(_))) && Instant::now() < deadline {
+                sleep(RETRY_PAUSE).await;
+                result = self.move_role(link, how, &mut role).await;
+            }
+            match result {
                 Ok(()) => {}
                 Err(Error::Conflict(why)) => role.refusal = Some(why),
                 Err(error) => return Err(error.into()),
@@ -77,14 +96,22 @@ impl Coordination {
         Ok(moved)
     }
 
-    /// Moves the roles for the buckets of a failover group to this site, by force if a site that the failover has excused is
+    /// Whether another connected peer has the role of a link's keys, which a command about this link's peer leaves there.
+    async fn is_decided_by_third(&self, link: &OptionLink, links: &[OptionLink]) -> Result<bool, Error> {
+        let Some(term) = self.view(link).await?.term else { return Ok(false) };
+        let mut others =
+            links.iter().filter(|it| it.view.rule.bucket == link.view.rule.bucket && it.name.peer != link.name.peer);
+        Ok(others.any(|it| it.view.peer.site_id() == term.site && self.connection(it).is_some()))
+    }
+
+    /// Moves the named roles for the buckets of a failover group to this site, by force if a site that the failover has excused is
     /// gone. Returns whether it decides for all of them. It can be repeated. With `is_resuming`, it takes no role from another site.
     pub async fn take_roles(&self, failover: &FailoverTerm, is_resuming: bool) -> Result<bool, AdminError> {
         let links = self.option_links.borrow().clone();
         let mut result = Ok(true);
         for link in links.iter() {
             let rule = &link.view.rule;
-            if !link.has_deciding_site() || !failover.buckets.contains(&rule.bucket) {
+            if !link.has_named_site() || !failover.buckets.contains(&rule.bucket) {
                 continue;
             }
             let view = self.view(link).await?;
@@ -154,7 +181,7 @@ impl Coordination {
             return Ok(());
         }
         let ends = [link.view.site.site_id.clone(), link.view.peer.site_id()];
-        if let Some(third) = role.from.as_ref().filter(|from| !ends.contains(from)) {
+        if let Some(third) = role.from.as_ref().filter(|from| link.has_named_site() && !ends.contains(from)) {
             return Err(Error::Conflict(format!("site {third} decides, which is neither this site nor the peer")));
         }
         if let Some(why) = self.hazards(link).obstacle(how) {

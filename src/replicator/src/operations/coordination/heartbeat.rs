@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 const INTERVAL: Duration = Duration::from_millis(200);
 /// How long the store may take to answer.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A link with a deciding site counts as down if its peer has not answered for this long. That is well before the peer may
+/// A link with a named deciding site counts as down if its peer has not answered for this long. That is well before the peer may
 /// take over by force, so a synchronous rule has stopped committing by then.
 const ANSWER_VALID: Duration = Duration::from_millis(2_500);
 
@@ -70,13 +70,14 @@ impl Coordination {
         let report = self.links.report(&link.name).filter(LinkReport::is_pushed_here)?;
         let report = report.aged_to(self.clock.now_millis()).for_generation(link.view.rule.generation);
         let is_connected = watch.far_end.borrow().is_some();
-        let is_complete = !link.has_deciding_site() || self.refill.is_complete_for(&link.view.peer.site_id());
+        let has_role = link.has_named_site() || link.is_claimed;
+        let is_complete = !has_role || self.refill.is_complete_for(&link.view.peer.site_id());
         if is_connected && is_complete {
             let passed = barriers.next.take_if(|(barrier, received_at)| has_passed(&report, barrier, *received_at));
             barriers.passed = passed.map(|(barrier, _)| barrier).or(barriers.passed);
         }
         let has_answered = self.answered.lock().get(&link.name).is_some_and(|at| at.elapsed() < ANSWER_VALID);
-        let is_up = is_connected && !*route.is_held.borrow() && (has_answered || !link.has_deciding_site());
+        let is_up = is_connected && !*route.is_held.borrow() && (has_answered || !link.has_named_site());
         let lag_millis = report.lag_seconds.map(|seconds| (seconds * 1000.0) as u64);
         Some(LinkState { destination: link.destination.clone(), is_up, lag_millis, passed: barriers.passed })
     }

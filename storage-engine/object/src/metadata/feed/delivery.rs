@@ -148,12 +148,6 @@ impl Feed {
         }
     }
 
-    /// Returns the replication destinations of all buckets, by bucket name.
-    pub(crate) async fn all_destinations(&self) -> Result<BTreeMap<String, Arc<[Destination]>>, Error> {
-        self.load_destinations("").await?;
-        Ok(self.deliveries.destinations.lock().clone().unwrap_or_default())
-    }
-
     /// Lists the buckets whose writes can depend on another site.
     pub(crate) async fn buckets_with_guarantees(&self) -> Result<Vec<String>, Error> {
         self.destinations("").await?;

@@ -95,17 +95,20 @@ impl Coordinator {
         traceparent: Option<String>,
     ) -> Result<Outcome, Error> {
         let own = &self.system.origin;
-        let policy = self.policy(bucket).await?;
-        let scope = policy.as_ref().and_then(|policy| policy.scope_of(&version.key));
+        let policy = self.conditional_policy(bucket).await?;
+        let scope = policy.as_ref().and_then(|policy| policy.any_scope_of(&version.key));
         let Some((policy, scope)) = policy.zip(scope.filter(|scope| scope.peers.contains_key(site))) else {
             return Ok(Outcome::Failed(format!("site {own} has no rule with a deciding site for this key and site")));
         };
         if let Err(error) = policy.check_conditional(&version.key) {
             return Ok(Outcome::Failed(format!("at site {own}: {error}")));
         }
-        if !self.hold_role(&scope).await?.role.is_deciding {
+        let loaded = self.hold_role(&scope).await?;
+        if !loaded.role.is_deciding {
             return Ok(self.not_deciding());
         }
+        loaded.note_demand(site);
+        drop(loaded);
         let bucket = self.buckets.bucket_by_name(bucket).await?;
         self.buckets.batches.pass(&bucket, &version.key).await?;
         let is_new = version.purges.is_empty() && !version.id.is_null() && bucket.versioning == Versioning::Enabled;
@@ -143,7 +146,7 @@ impl Coordinator {
         // A forwarded write may have been delayed past a forced takeover, so it does not prove that its site is reachable.
         let admitted = self.admit_under(policy, &candidate.version, change_of(&candidate.version), None).await?;
         let role = self.hold_role(scope).await?;
-        if !role.role.is_deciding && !planted::has(Planted::DecidesLocally) {
+        if !self.may_decide(scope, &role) && !planted::has(Planted::DecidesLocally) {
             return Ok(self.not_deciding());
         }
         let takeovers = takeovers(&role);

@@ -70,6 +70,26 @@ impl Coordinator {
         }
     }
 
+    /// Whether this site will decide a write under an automatic role, so that it can test the conditions in advance. It
+    /// claims the role like the write itself, and waits until it has started.
+    ///
+    /// # Errors
+    /// [`Error::Replication`]: this site has the role, but has not started in time.
+    pub(crate) async fn will_decide(&self, scope: &Scope) -> Result<bool, Error> {
+        let deadline = Instant::now() + HANDOVER_TIMEOUT;
+        let own = self.system.origin.as_str();
+        while scope.is_automatic() && self.deciding_site(scope).await?.as_deref() == Some(own) {
+            if self.is_deciding(scope).await? {
+                return Ok(true);
+            }
+            if Instant::now() >= deadline {
+                return Err(undecided_error("this site still waits for the others; see `isthmus status`"));
+            }
+            self.sets.clock.sleep(HANDOVER_PAUSE_MILLIS).await;
+        }
+        Ok(false)
+    }
+
     /// Sends a write to the site of the current term.
     async fn route(
         self: &Arc<Self>,
@@ -78,8 +98,7 @@ impl Coordinator {
         candidate: &Candidate,
         conditions: &Conditions,
     ) -> Result<Outcome, Error> {
-        let term = self.hold_role(scope).await?.role.durable.term.clone();
-        let Some(site) = term.map(|term| term.site) else {
+        let Some(site) = self.deciding_site(scope).await? else {
             return Ok(Outcome::NotDeciding("the sites have not agreed on a deciding site yet".into()));
         };
         let terms = WritePreconditions { conditions: conditions.clone(), after: None };
@@ -88,6 +107,9 @@ impl Coordinator {
         }
         match scope.peers.get(&site) {
             Some(link) => self.forward(bucket, (policy, scope), link, candidate, terms).await,
+            None if scope.is_automatic() => {
+                Ok(Outcome::NotDeciding(format!("site {site} has the role, but this site has no link to it")))
+            }
             None => Ok(Outcome::Failed(format!("site {site} decides, but is not a destination of the rule"))),
         }
     }

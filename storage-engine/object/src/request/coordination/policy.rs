@@ -5,7 +5,7 @@ use std::sync::Arc;
 use storage_core::feed::delivery::{Destination, Guarantees, Synchronous};
 use storage_model::version::Version;
 
-/// The replication destinations of a bucket, of which at least one has a deciding site or is synchronous.
+/// The replication destinations of a bucket whose writes can depend on another site.
 #[derive(Clone)]
 pub(crate) struct Policy {
     pub(super) bucket: String,
@@ -43,10 +43,12 @@ pub(super) struct Target {
 pub(crate) struct Scope {
     pub(super) bucket: String,
     pub(super) prefix: String,
-    /// The deciding site that the resources name.
+    /// The deciding site that the resources name. It is empty if the site is chosen automatically.
     pub(super) named: String,
     /// The other sites that write these keys, by site ID.
     pub(super) peers: BTreeMap<String, Target>,
+    /// The two-way links that send only some of these keys or writes.
+    pub(super) partial_links: Vec<Target>,
 }
 
 /// The destinations that one rule requires a write to reach.
@@ -80,18 +82,19 @@ impl Requirement {
 
 impl Policy {
     pub(super) fn of(bucket: &str, destinations: Arc<[Destination]>) -> Option<Policy> {
-        destinations.iter().any(|it| it.guarantees.is_some()).then(|| Policy {
-            bucket: bucket.into(),
-            destinations,
-            excused: BTreeSet::new(),
-        })
+        destinations.iter().any(|it| it.guarantees.is_some()).then(|| Policy::new(bucket, destinations))
+    }
+
+    /// Returns the policy of a bucket even if no rule has an option, which only matters to conditional writes.
+    pub(super) fn new(bucket: &str, destinations: Arc<[Destination]>) -> Policy {
+        Policy { bucket: bucket.into(), destinations, excused: BTreeSet::new() }
     }
 
     fn with_options(&self) -> impl Iterator<Item = (&Destination, &Guarantees)> {
         self.destinations.iter().filter_map(|it| Some((it, it.guarantees.as_ref()?)))
     }
 
-    /// Lists the prefixes that have a deciding site. None of them contains another.
+    /// Lists the prefixes for which a rule names a deciding site. None of them contains another.
     pub(super) fn scopes(&self) -> Vec<Scope> {
         let mut scopes: BTreeMap<&str, Scope> = BTreeMap::new();
         for (destination, guarantees) in self.with_options().filter(|(it, _)| !it.is_placeholder()) {
@@ -102,13 +105,49 @@ impl Policy {
                 prefix: prefix.clone(),
                 named: named.clone(),
                 peers: BTreeMap::new(),
+                partial_links: Vec::new(),
             });
             scope.peers.insert(guarantees.site.clone(), target(destination, guarantees));
         }
         scopes.into_values().collect()
     }
 
-    /// Returns the scope that contains a key, or `None` if each site decides the key's conditional writes itself.
+    /// Lists the prefixes with a named deciding site, and then the outermost other prefixes that are replicated in both
+    /// directions. A key belongs to the first scope that contains it.
+    pub(super) fn all_scopes(&self) -> Vec<Scope> {
+        let with_writer = self.destinations.iter().filter_map(|it| Some((it, it.writer.as_ref()?)));
+        let mut links: Vec<_> = with_writer.map(|(it, writer)| (&it.selection.filter.prefix, &it.id, writer)).collect();
+        links.sort_by_key(|(prefix, ..)| *prefix);
+
+        let mut scopes = self.scopes();
+        for (prefix, id, writer) in links {
+            let position = scopes.iter().position(|scope| prefix.starts_with(&scope.prefix)).unwrap_or(scopes.len());
+            if position == scopes.len() {
+                let (named, peers, partial_links) = Default::default();
+                scopes.push(Scope { bucket: self.bucket.clone(), prefix: prefix.clone(), named, peers, partial_links });
+            }
+            let scope = &mut scopes[position];
+            if !scope.is_automatic() {
+                continue;
+            }
+
+            // Only synchronous replication asks whether a link relays, and it has its own targets.
+            let link = Target { id: id.clone(), rule: writer.rule.clone(), site: writer.site.clone(), relays: false };
+            if writer.gets_every_write && *prefix == scope.prefix {
+                scope.peers.insert(link.site.clone(), link);
+            } else {
+                scope.partial_links.push(link);
+            }
+        }
+        scopes
+    }
+
+    /// Returns the scope that contains a key, whether its deciding site is named or automatic.
+    pub(super) fn any_scope_of(&self, key: &str) -> Option<Scope> {
+        self.all_scopes().into_iter().find(|scope| key.starts_with(&scope.prefix))
+    }
+
+    /// Returns the scope that contains a key, if a rule names its deciding site.
     pub(crate) fn scope_of(&self, key: &str) -> Option<Scope> {
         self.scopes().into_iter().find(|scope| key.starts_with(&scope.prefix))
     }
@@ -160,6 +199,17 @@ impl Policy {
 }
 
 impl Scope {
+    /// Whether no rule names the deciding site, so that the role follows the clients.
+    pub(super) fn is_automatic(&self) -> bool {
+        self.named.is_empty()
+    }
+
+    /// Returns every link that sends keys of this scope to a peer.
+    pub(super) fn links_to(&self, site: &str) -> Vec<&Target> {
+        let Some(main) = self.peers.get(site) else { return Vec::new() };
+        self.partial_links.iter().filter(|link| link.site == site).chain([main]).collect()
+    }
+
     pub(super) fn peer_sites(&self) -> BTreeSet<String> {
         self.peers.keys().cloned().collect()
     }

@@ -5,6 +5,10 @@
 //! that it is *drained* once the term's site has all of its earlier writes. That site starts deciding when every other site
 //! is drained. So two sites never decide at once, and the new one knows all decisions. Only a forced takeover breaks this rule,
 //! for the sites that it excuses.
+mod automatic;
+
+pub(super) use automatic::Demand;
+
 use super::planted::{self, Planted};
 use anyhow::bail;
 use serde::{Deserialize, Serialize};
@@ -15,15 +19,27 @@ use storage_protocol::coordination::{RoleStatus, RoleTerm, RoleView};
 pub(super) const SILENT_AFTER_MILLIS: u64 = 5_000;
 
 /// What this site's resources and links say about a prefix.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Members {
     /// The ID of this site.
     pub(super) own: String,
-    /// The deciding site that the resources name.
+    /// The deciding site that the resources name. It is empty if the site is chosen automatically.
     pub(super) named: String,
     pub(super) peers: BTreeSet<String>,
     /// The peers to which the links cannot send at the moment.
     pub(super) unserved: BTreeSet<String>,
+    /// The peers that lack writes which this site made more than a moment ago.
+    pub(super) lagging: BTreeSet<String>,
+    /// The sites that write the prefix too, but get only some of this site's writes. They are not among `peers`.
+    pub(super) partial_peers: BTreeSet<String>,
+    /// Whether a failover group lets only this site accept writes.
+    pub(super) is_only_active: bool,
+}
+
+impl Members {
+    fn is_automatic(&self) -> bool {
+        self.named.is_empty()
+    }
 }
 
 /// The part of a [`Role`] that must be on the drives before another site or a client sees its effect.
@@ -36,6 +52,9 @@ pub(super) struct Durable {
     has_started: bool,
     /// The sites that the term excuses, and that are not known to have learned of it.
     pub(super) deposed: BTreeSet<String>,
+    /// The peers that have said that they take no part in an automatic role.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    outsiders: BTreeSet<String>,
 }
 
 /// One site's state for one prefix.
@@ -49,24 +68,37 @@ pub(super) struct Role {
     heard: BTreeMap<String, (u64, Option<RoleView>)>,
     /// When this process began to receive the views of other sites.
     since: u64,
+    /// Since when each peer has answered without a view of an automatic role.
+    refusing_since: BTreeMap<String, u64>,
+    /// Since when the term of an automatic role has named a site that has not started, or that this site has no link to.
+    unusable_since: Option<u64>,
 }
 
 impl Role {
     pub(super) fn new(durable: Durable, now: u64) -> Role {
-        Role { durable, is_deciding: false, heard: BTreeMap::new(), since: now }
+        let (heard, refusing_since) = Default::default();
+        Role { durable, is_deciding: false, heard, since: now, refusing_since, unusable_since: None }
     }
 
     /// Drops the state that is invalid after a time without a deciding site, in which this site decided conditional
     /// writes itself.
     pub(super) fn resume(&mut self, now: u64) {
-        *self = Role::new(Durable { is_drained: false, ..self.durable.clone() }, now);
+        *self = Role::new(Durable { is_drained: false, outsiders: BTreeSet::new(), ..self.durable.clone() }, now);
     }
 
     pub(super) fn view(&self, members: &Members) -> RoleView {
         let Durable { term, is_drained, has_started, .. } = self.durable.clone();
-        let Members { named, peers, unserved, .. } = members.clone();
-        let waits_for = self.waits_for(members);
-        RoleView { named, peers, term, is_drained, has_started, is_deciding: self.is_deciding, waits_for, unserved }
+        RoleView {
+            named: members.named.clone(),
+            peers: self.partners(members),
+            term,
+            is_drained,
+            has_started,
+            is_deciding: self.is_deciding,
+            waits_for: self.waits_for(members),
+            unserved: members.unserved.clone(),
+            is_behind: self.is_behind(members),
+        }
     }
 
     /// Takes in the view of another site. If this store may have lost data, `is_complete` is false, and the view can stop
@@ -75,9 +107,14 @@ impl Role {
         if !members.peers.contains(site) {
             return;
         }
+        // A named and an automatic role do not mix, so each counts as no role for the other.
+        let view = view.filter(|view| view.named.is_empty() == members.is_automatic());
         match &view {
+            None if members.is_automatic() => self.hear_refusal(site, now),
             None => self.is_deciding = false,
             Some(view) => {
+                self.refusing_since.remove(site);
+                self.durable.outsiders.remove(site);
                 let is_ignored = self.is_deciding && planted::has(Planted::IgnoresNewerTerm);
                 if let Some(term) = view.term.clone().filter(|_| view.term > self.durable.term && !is_ignored) {
                     self.adopt(term, members);
@@ -148,13 +185,16 @@ impl Role {
         let decider = term.as_ref().and_then(|term| self.recent_view(&term.site, now)).filter(|view| view.term == term);
         let recent = members.peers.iter().filter_map(|site| Some((site, self.recent_answer(site, now)?)));
         let other_name = |view: &Option<RoleView>| Some(view.as_ref()?.named.clone()).filter(|it| *it != members.named);
+        let is_deciding = self.is_deciding || self.decides_alone(members, now);
+        let lacking = recent.clone().filter(|(_, view)| view.is_none() && !members.is_automatic());
         RoleStatus {
             named: members.named.clone(),
-            is_available: self.is_deciding || decider.is_some_and(|view| view.is_deciding),
+            is_available: is_deciding || decider.is_some_and(|view| view.is_deciding),
             is_unserved: decider.is_some_and(|view| view.unserved.contains(&members.own)),
             waits_for: decider.map_or_else(|| self.waits_for(members), |view| view.waits_for.clone()),
             silent: self.voters(members).into_iter().filter(|site| self.recent_answer(site, now).is_none()).collect(),
-            without_option: recent.clone().filter(|(_, view)| view.is_none()).map(|(site, _)| site.clone()).collect(),
+            without_option: lacking.map(|(site, _)| site.clone()).collect(),
+            independent: if members.is_automatic() { self.independent_sites(members) } else { BTreeSet::new() },
             disagreeing: recent.filter_map(|(site, view)| Some((site.clone(), other_name(view)?))).collect(),
             term,
             ..RoleStatus::default()
@@ -163,8 +203,10 @@ impl Role {
 
     fn adopt(&mut self, term: RoleTerm, members: &Members) {
         let deposed = term.excused.iter().filter(|site| **site != members.own).cloned().collect();
-        self.durable = Durable { term: Some(term), is_drained: false, has_started: false, deposed };
+        let outsiders = std::mem::take(&mut self.durable.outsiders);
+        self.durable = Durable { term: Some(term), is_drained: false, has_started: false, deposed, outsiders };
         self.is_deciding = false;
+        self.unusable_since = None;
     }
 
     fn next_term(&self, site: &str, members: &Members) -> RoleTerm {
@@ -175,7 +217,7 @@ impl Role {
             site: site.into(),
             predecessors: self.possible_deciders(),
             excused: BTreeSet::new(),
-            overrides: (members.named != site).then(|| members.named.clone()),
+            overrides: (!members.is_automatic() && members.named != site).then(|| members.named.clone()),
         }
     }
 
@@ -188,6 +230,9 @@ impl Role {
 
     /// The other sites that may write or decide the prefix, including those that only a peer knows.
     fn voters(&self, members: &Members) -> BTreeSet<String> {
+        if members.is_automatic() {
+            return self.automatic_voters(members);
+        }
         let views = members.peers.iter().filter_map(|site| self.heard.get(site)?.1.as_ref());
         let mut all = self.possible_deciders();
         all.extend(views.flat_map(|view| &view.peers).chain(&members.peers).cloned());

@@ -252,7 +252,8 @@ impl Operations {
                 policy.check_conditional(key)?;
             }
             // The deciding site evaluates the conditions, and applies the synchronous rules.
-            let is_forwarded = is_conditional && policy.as_ref().is_some_and(|it| it.scope_of(key).is_some());
+            let scope = if is_conditional { self.coordinator.conditional_scope(&bucket, key).await? } else { None };
+            let is_forwarded = scope.is_some();
             let admitted = match policy.as_ref().filter(|_| !is_forwarded && found.can_complete()) {
                 Some(policy) => {
                     Box::pin(self.coordinator.admit_under(policy, &found.outline(), Change::Object, None)).await?
@@ -265,7 +266,12 @@ impl Operations {
                     if let Err(refusal) = permit {
                         return Err(refusal);
                     }
-                    let tested = (&conditions, !is_forwarded);
+                    // A condition that is known to be false here leaves the upload open.
+                    let can_test = match &scope {
+                        Some((_, scope)) => Box::pin(self.coordinator.will_decide(scope)).await?,
+                        None => true,
+                    };
+                    let tested = (&conditions, can_test);
                     match self.begin_completing(&bucket, &order, &found, &parts, &stated, tested).await {
                         Err(err) if is_race(&err) => continue,
                         begun => begun?,
@@ -460,7 +466,9 @@ impl Operations {
         let version = document.version(whole);
         let policy = self.coordinator.policy(&bucket.name).await?.filter(|_| whole.conditions.are_set());
         policy.iter().try_for_each(|policy| policy.check_conditional(key))?;
-        if let Some((policy, scope)) = policy.and_then(|policy| policy.scope_of(key).map(|scope| (policy, scope))) {
+        if whole.conditions.are_set()
+            && let Some((policy, scope)) = self.coordinator.conditional_scope(bucket, key).await?
+        {
             let (write, traceparent) = ((version, whole.content.data.clone()), document.traceparent.clone());
             let write =
                 self.coordinator.write_conditionally(bucket, (&policy, &scope), write, &whole.conditions, traceparent);

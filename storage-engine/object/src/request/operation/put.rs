@@ -204,16 +204,14 @@ impl Operations {
         };
 
         // A bucket has a policy if its rules involve other sites in a write.
-        let mut admitted = None;
-        if let Some(policy) = self.coordinator.policy(&bucket.name).await? {
-            if is_conditional {
-                policy.check_conditional(key)?;
-            }
-            let (hlc, id) = self.coordinator.new_timestamp_and_id();
-            let proposed = make(hlc, id, None);
+        let policy = self.coordinator.policy(&bucket.name).await?;
 
-            // One site decides all conditional writes of a scope, so that two sites cannot both meet a condition.
-            if is_conditional && let Some(scope) = policy.scope_of(key) {
+        // One site decides all conditional writes of a scope, so that two sites cannot both meet a condition.
+        if is_conditional {
+            policy.iter().try_for_each(|policy| policy.check_conditional(key))?;
+            if let Some((policy, scope)) = Box::pin(self.coordinator.conditional_scope(bucket, key)).await? {
+                let (hlc, id) = self.coordinator.new_timestamp_and_id();
+                let proposed = make(hlc, id, None);
                 let _permit = quota_permit().await?;
                 let write = self.coordinator.write_conditionally(
                     bucket,
@@ -224,6 +222,12 @@ impl Operations {
                 );
                 return Box::pin(write).await;
             }
+        }
+
+        let mut admitted = None;
+        if let Some(policy) = policy {
+            let (hlc, id) = self.coordinator.new_timestamp_and_id();
+            let proposed = make(hlc, id, None);
 
             // A write that its synchronous destinations cannot take is refused before it is stored.
             let change = if proposed.is_delete_marker() { Change::DeleteMarker } else { Change::Object };

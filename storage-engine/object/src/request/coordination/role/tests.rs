@@ -1,4 +1,6 @@
 //! Tests the role protocol with views that are delayed, reordered and repeated.
+mod automatic;
+
 use super::*;
 
 const SITES: [&str; 3] = ["fra", "ams", "waw"];
@@ -13,11 +15,15 @@ struct Mesh {
 impl Mesh {
     /// Creates sites that all name `fra`, and lets them agree.
     fn new() -> Mesh {
+        Mesh::naming("fra")
+    }
+
+    fn naming(named: &str) -> Mesh {
         let members = |own: &&str| Members {
             own: (*own).into(),
-            named: "fra".into(),
-            unserved: BTreeSet::new(),
+            named: named.into(),
             peers: SITES.iter().filter(|site| *site != own).map(|site| (*site).into()).collect(),
+            ..Members::default()
         };
         let roles = vec![Role::new(Durable::default(), 0); SITES.len()];
         let mut mesh = Mesh { members: SITES.iter().map(members).collect(), roles, now: 0 };
