@@ -154,6 +154,12 @@ fn wire_handovers_replay() {
 
 #[test]
 #[ignore = "a replay"]
+fn wire_automatic_replay() {
+    replay(coordination::automatic);
+}
+
+#[test]
+#[ignore = "a replay"]
 fn wire_synchronous_replay() {
     replay(coordination::synchronous);
 }

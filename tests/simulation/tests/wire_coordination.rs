@@ -41,6 +41,12 @@ fn conditional_writes_are_linearizable_under_faults_and_handovers() {
 
 #[test]
 #[ignore = "release: many seeds"]
+fn conditional_writes_are_linearizable_while_the_role_follows_the_clients() {
+    run("automatic", 3, coordination::automatic, &[("local win", 20), ("forwarded win", 10)]);
+}
+
+#[test]
+#[ignore = "release: many seeds"]
 fn synchronous_writes_are_at_enough_peers_when_acknowledged() {
     let minimums = [
         ("synchronous object", 20),

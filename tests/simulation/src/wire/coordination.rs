@@ -2,6 +2,7 @@
 //! drives. A crash of a site is a power cut for both.
 //!
 //! - [`handovers`] moves the deciding site by commands and by resource changes, during the faults of `wire/storm.rs`.
+//! - [`automatic`] names no deciding site, and lets the role follow the clients.
 //! - [`synchronous`] does the same with `synchronous`, and in some seeds without a deciding site.
 //! - [`takeover`] loses the deciding site of a synchronous pair, and takes over by force.
 //!
@@ -21,7 +22,7 @@ use super::{CONVERGE_MAX, Failure, LOOK_EVERY, Log, Options, Report, locked, ora
 use client::{CONDITIONAL_KEYS, Client, PLAIN_KEYS};
 use history::{History, Moment, Write};
 use linearizable::Stored;
-use site::{Command, Peers, RuleOptions, Site};
+use site::{AUTOMATIC, Command, Peers, RuleOptions, Site};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -94,6 +95,21 @@ pub fn handovers(ground: &Ground, options: &Options) -> Result<Report, Failure> 
         let mut run = Run::start(ground, rng, count, RuleOptions { deciding_site, synchronous: None })?;
         run.storm(options.storm)?;
         run.hand_over_in_the_calm()?;
+        run.finish(linearizable::check)
+    })
+}
+
+/// Runs one seed in which the first conditional writes claim the role, and it later follows the clients.
+///
+/// # Errors
+/// What did not hold.
+pub fn automatic(ground: &Ground, options: &Options) -> Result<Report, Failure> {
+    simulate(options, "wire_automatic_replay", |rng| {
+        let count = 2 + (options.seed % 2) as usize;
+        let mut run =
+            Run::start(ground, rng, count, RuleOptions { deciding_site: Some(AUTOMATIC), synchronous: None })?;
+        run.storm(options.storm)?;
+        run.follow_clients()?;
         run.finish(linearizable::check)
     })
 }
@@ -261,6 +277,7 @@ impl Run {
                         locked(&world.history).count(act.name());
                         act.perform(&mut self.sim, &world.sites);
                     }
+                    Move::Resources(at, _) if world.sites[at].options().deciding_site == Some(AUTOMATIC) => {}
                     Move::Resources(at, to) => {
                         let site = &world.sites[at];
                         site.configure(RuleOptions { deciding_site: Some(SITES[to]), ..site.options() })?;
@@ -298,6 +315,20 @@ impl Run {
             let is_settled = |view: &RoleView| view.is_deciding && view.term.iter().all(|it| it.overrides.is_none());
             self.wait_for("a handover by resources", |_| locked(&named.view).as_ref().is_some_and(is_settled))?;
         }
+        Ok(())
+    }
+
+    /// Checks that the role moves to a site once only its clients write.
+    fn follow_clients(&mut self) -> Result<(), String> {
+        self.calm()?;
+        let world = self.world.clone();
+        let decides = |site: &Arc<Site>| locked(&site.view).as_ref().is_some_and(|view| view.is_deciding);
+        let writer = world.sites.iter().find(|site| !decides(site)).ok_or("every site decides")?;
+
+        world.set_clients(false);
+        writer.clients_write.store(true, Ordering::Relaxed);
+        self.wait_for("the role to follow the clients", |_| decides(writer))?;
+        world.set_clients(true);
         Ok(())
     }
 

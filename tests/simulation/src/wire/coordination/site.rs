@@ -36,6 +36,9 @@ pub enum Peers {
     All,
 }
 
+/// The [`RuleOptions::deciding_site`] of a rule that leaves the choice to the sites.
+pub const AUTOMATIC: &str = "";
+
 /// The options of a site's rule.
 #[derive(Clone, Copy, Debug)]
 pub struct RuleOptions {
@@ -112,7 +115,8 @@ impl Site {
     /// Writes the site's resources with these options, and hands them to its replicator.
     pub fn configure(&self, options: RuleOptions) -> Result<(), String> {
         let seconds = self.timeout_seconds;
-        let conditional = options.deciding_site.map(|site| format!("  conditionalWrites: {{decidingSite: {site}}}\n"));
+        let named = options.deciding_site.filter(|site| *site != AUTOMATIC);
+        let conditional = named.map(|site| format!("  conditionalWrites: {{decidingSite: {site}}}\n"));
         let synchronous =
             options.synchronous.map(|peers| format!("  synchronous: {{peers: {peers:?}, timeout: {seconds}s}}\n"));
         let lines: String = conditional.into_iter().chain(synchronous).collect();
