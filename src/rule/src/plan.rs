@@ -62,8 +62,10 @@ impl LinkView {
     /// Whether the peer writes the rule's keys too, and the sites choose the deciding site for them by themselves.
     pub fn has_automatic_role(&self) -> bool {
         let (rule, FarDoc::Site(peer)) = (&self.rule, &self.peer) else { return false };
-        // The bucket of a class travels in both directions, whatever the mode of its rule.
-        let is_two_way = rule.active_active || rule.is_derived() && peer.grant(&rule.bucket).is_some();
+        // A grant lets the peer write the same keys, whatever the mode of the rule.
+        let prefix = &rule.filter.prefix;
+        let overlaps = |granted: &str| granted.starts_with(prefix.as_str()) || prefix.starts_with(granted);
+        let is_two_way = rule.active_active || peer.grant(&rule.bucket).is_some_and(|grant| overlaps(&grant.prefix));
         let has_own_choice = rule.deciding_site.is_some() || rule.decides_locally;
         is_two_way && !has_own_choice && !rule.is_import() && self.site.external.is_none()
     }

@@ -313,7 +313,7 @@ pub struct ReplicationRuleSpec {
     #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('24h')").message("recoveryPointObjective must be between 1s and 24h"))]
     pub recovery_point_objective: Option<Duration>,
     /// Changes which site decides the conditional writes (If-Match, If-None-Match) under the rule's prefix.
-    /// Default: with mode ActiveActive, one site is chosen automatically and decides for all.
+    /// Default: if a destination may write the bucket too, one site is chosen automatically and decides for all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conditional_writes: Option<ConditionalWrites>,
     /// Acknowledges a write that the rule replicates only after destinations have stored it. Default: replication is
