@@ -67,6 +67,21 @@ async fn the_first_conditional_write_needs_every_site_or_the_printed_command() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn a_forced_takeover_covers_a_bucket_without_a_role_even_after_a_restart() {
+    let sites = Sites::start(json!({})).await;
+    let [fra, ams] = sites.pair();
+    fra.orders().write_object("plain", &content("plain", 10)).await;
+    ams.kill().await;
+    fra.until_status("the peer is down", |it| it.peers.iter().all(|peer| !peer.is_up)).await;
+    fra.run("failover take-over ams --force", 0).await;
+
+    fra.restart().await;
+    assert!(fra.orders().create("lock", &content("first", 10)).await.is_some());
+    assert_eq!(try_lock(fra, "lock").await, 412);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_role_follows_the_clients() {
     let sites = Sites::start(json!({})).await;
     let [fra, ams] = sites.pair();

@@ -199,7 +199,13 @@ impl Replicator {
         let protection =
             Arc::new(Protection::new(holdings, links.clone(), health.clone(), clock.clone(), tasks.clone()));
         let reads = Arc::new(with_clones!(ReadSources { site, links, connections, drills, grants, refill, members }));
-        let coordination = Arc::new(Coordination::new(&status, refill.clone(), elsewhere.clone()));
+        let coordination = Arc::new(Coordination::new(
+            &status,
+            refill.clone(),
+            elsewhere.clone(),
+            connections.clone(),
+            journal.clone(),
+        ));
         let groups = Arc::new(operations::failover::Groups::new(&status, refill.clone(), received.clone()));
         outages.is_loading.store(groups.is_needed(), Ordering::SeqCst);
         let votes = with_clones!(operations::failover::Votes::new(groups, elsewhere, status, members));

@@ -12,6 +12,8 @@ storage_core::word_enum! {
         Recovery = "recovery windows",
         /// The store itself refuses writes at a standby, even without its replicator.
         Fencing = "fencing",
+        /// It shares a deciding site for conditional writes without a rule that names one. Release 0.4.0 does not.
+        Deciding = "automatic deciding sites",
     }
     pub fn word;
     pub const ALL;
@@ -37,6 +39,7 @@ impl Capability {
     pub fn refusal(self, site: &str) -> String {
         let instead = match self {
             Self::SiteReplication | Self::Failover => "upgrade it",
+            Self::Deciding => "send conditional writes to only one site",
             Self::Recovery => "set the window at a bundled peer",
             Self::TeamBuckets => "replicate each bucket with `isthmus replicate BUCKET`",
             Self::Accounts => "manage its users with the store's own tools",

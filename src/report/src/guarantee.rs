@@ -106,9 +106,9 @@ impl OptionState {
             }
             (Some(_), None) if role.is_available && !role.independent.is_empty() => {
                 let message = format!(
-                    "conditional writes work, but do not exclude those at {}; every site needs a bundled store of a release \
-                     after 0.4.0, a link to the deciding site, and a two-way rule with the same prefix and conditionalWrites \
-                     that sends all writes",
+                    "conditional writes work, but do not exclude those at {}; a lost site takes part once it returns, and \
+                     every site needs a bundled store of a release after 0.4.0, a link to the deciding site, and a two-way rule \
+                     with the same prefix and conditionalWrites that sends all writes",
                     join_site_names(&role.independent)
                 );
                 Self::new(true, "NotExclusive", message)

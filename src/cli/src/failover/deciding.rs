@@ -35,6 +35,9 @@ struct Outcome {
 pub(super) async fn run(request: &RequestArgs, peer: &str, rule: Option<&str>, how: RoleMove) -> u8 {
     let outcomes = or_report!(move_roles(request, peer, rule, how).await);
     output::data_or(request.output, &outcomes, || {
+        if outcomes.is_empty() {
+            say!("OK  conditional writes do not wait for {} until it returns", printable(peer));
+        }
         outcomes.iter().flat_map(lines).for_each(|line| say!("{}", crate::shared::target::hinted(&printable(&line))))
     });
     match () {

@@ -168,6 +168,11 @@ impl SiteOptions {
                  site keeps those versions for its recovery window; omit --no-version-deletes",
             ),
             (
+                !self.all && self.exclusive.is_some(),
+                "--exclusive needs --all. For one bucket, set `conditionalWrites: {exclusive: WithinSite}` in its ReplicationRule \
+                 at every site",
+            ),
+            (
                 self.all && self.history_window == Some(Window::Forever),
                 "forever applies only to a named bucket; with --all, use a number of days or auto",
             ),

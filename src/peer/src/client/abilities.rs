@@ -36,7 +36,7 @@ mod tests {
         assert_eq!(lacks("store="), Capability::ALL);
         assert_eq!(
             lacks("store=site replication,time travel,fencing,recovery windows,shared accounts,team buckets"),
-            [Capability::Failover]
+            [Capability::Failover, Capability::Deciding]
         );
     }
 }

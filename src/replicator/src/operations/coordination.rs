@@ -3,7 +3,8 @@
 //!
 //! `heartbeat` tells the store how far the links are, `gossip` exchanges the sites' views on the deciding site, `forward`
 //! carries conditional writes there, and `command` moves the role. They run only for the rules that have an option, and for
-//! the prefixes in `claims`.
+//! the prefixes in `claims`. `absent` knows which peers need not be waited for.
+mod absent;
 mod claims;
 mod command;
 mod forward;
@@ -12,18 +13,20 @@ mod heartbeat;
 
 use crate::monitoring::elsewhere::Elsewhere;
 use crate::monitoring::link_status::LinkStatus;
+use crate::outbound::connections::Connections;
 use crate::outbound::links::Links;
 use crate::outbound::refill::Refill;
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::push::link_name;
 use isthmus_backend::Store;
+use isthmus_journal::Journal;
 use isthmus_peer::client::Connection;
 use isthmus_report::guarantee::{GuaranteeReport, OptionState, without_peers};
 use isthmus_rule::plan::{LinkName, LinkView};
 use isthmus_rule::requested::Requested;
 use isthmus_rule::{Resources, Rule};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::Clock;
@@ -73,6 +76,10 @@ pub(crate) struct Coordination {
     links: Arc<Links>,
     refill: Arc<Refill>,
     elsewhere: Arc<Elsewhere>,
+    connections: Arc<Connections>,
+    journal: Arc<dyn Journal>,
+    /// The IDs of the sites that an operator has declared lost, and that have not connected since.
+    given_up: watch::Sender<BTreeSet<String>>,
     option_links: watch::Sender<Arc<[OptionLink]>>,
     claims: Mutex<claims::Claims>,
     /// Whether some rule could have an automatic role.
@@ -85,9 +92,15 @@ pub(crate) struct Coordination {
 }
 
 impl Coordination {
-    pub fn new(status: &LinkStatus, refill: Arc<Refill>, elsewhere: Arc<Elsewhere>) -> Self {
+    pub fn new(
+        status: &LinkStatus,
+        refill: Arc<Refill>,
+        elsewhere: Arc<Elsewhere>,
+        connections: Arc<Connections>,
+        journal: Arc<dyn Journal>,
+    ) -> Self {
         let LinkStatus { site, store, clock, links, .. } = status.clone();
-        let (option_links, claims, may_have_claims, unmet, known, answered) = Default::default();
+        let (given_up, option_links, claims, may_have_claims, unmet, known, answered) = Default::default();
         Coordination {
             site,
             store,
@@ -95,6 +108,9 @@ impl Coordination {
             links,
             refill,
             elsewhere,
+            connections,
+            journal,
+            given_up,
             option_links,
             claims,
             may_have_claims,
@@ -108,7 +124,11 @@ impl Coordination {
     pub fn apply(&self, set: &Resources, unmet: Vec<Requested>) {
         // An external store cannot refuse writes, so its rules are only reported as rejected.
         *self.unmet.lock() = if self.store.external().is_some() { Vec::new() } else { unmet };
-        let may_be_two_way = set.rules.values().any(|rule| rule.active_active || rule.is_derived());
+        let may_receive = |rule: &Rule| {
+            let mut peers = rule.destinations.iter().filter_map(|to| set.peers.get(&to.peer));
+            rule.active_active || peers.any(|peer| !peer.inbound.is_empty())
+        };
+        let may_be_two_way = set.rules.values().any(may_receive);
         self.may_have_claims.send_replace(may_be_two_way && self.store.external().is_none());
         let claimed = self.claims.lock();
         self.option_links.send_replace(claims::option_links(set, &self.site, &claimed));
@@ -120,7 +140,7 @@ impl Coordination {
             self.links_where(|_| true).await;
             tokio::join!(self.send_heartbeats(), self.gossip(), self.forward_writes());
         };
-        tokio::join!(self.follow_claims(), carry_messages);
+        tokio::join!(self.follow_claims(), self.follow_returns(), carry_messages);
     }
 
     /// Returns the links with options, as soon as one of them is `wanted`.

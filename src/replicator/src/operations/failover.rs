@@ -206,12 +206,14 @@ impl Failover {
             if is_shared { Vec::new() } else { late::undo_commands(name, &group, &lost, &self.received.all()) };
         let since =
             |site: &String| self.received.until(&self.groups.peer_name(site)?, |it| group.buckets().contains(it));
+        let gone = if is_canary(name) { BTreeSet::new() } else { lost.clone() };
         let lost = BTreeMap::from_iter(lost.iter().map(|site| (site.clone(), since(site))));
 
         // A site that wakes now and asks for the term either stops this step, or gets the new term in its answer.
         tracing::warn!(group = name, ?lost, "Forcing a failover.");
         self.groups.step_unless(name, Event::Force { lost, is_shared, feed_end: None }, objection).await?;
         self.received.expect_recovery();
+        self.coordination.give_up_all(&gone).await;
         Ok(GroupReport { restores, ..self.report(name)? })
     }
 

@@ -55,7 +55,7 @@ impl Coordination {
     /// background, and the rules' reports show when the new site decides.
     ///
     /// # Errors
-    /// [`AdminError::NotFound`] if no such rule has a deciding site. A refusal for one rule is part of the result.
+    /// [`AdminError::NotFound`] if no such rule has a deciding site, unless the peer is given up by force. A refusal for one rule is part of the result.
     pub async fn move_roles(
         &self,
         peer: &str,
@@ -89,9 +89,13 @@ impl Coordination {
             }
             moved.push(role);
         }
-        if moved.is_empty() {
+
+        // The buckets that have had no conditional write yet have no role to move.
+        let is_site_lost = how == RoleMove::Force && rule.is_none() && moved.iter().all(|it| it.refusal.is_none());
+        let is_given_up = is_site_lost && self.give_up(peer).await?;
+        if moved.is_empty() && !is_given_up {
             let rules = rule.map_or("no rule".into(), |rule| format!("no rule named {rule}"));
-            return Err(AdminError::NotFound(format!("{rules} with conditionalWrites replicates to peer {peer}")));
+            return Err(AdminError::NotFound(format!("{rules} with a deciding site replicates to peer {peer}")));
         }
         Ok(moved)
     }

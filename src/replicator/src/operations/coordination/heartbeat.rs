@@ -61,6 +61,7 @@ impl Coordination {
         sleep(Duration::from_millis(2)).await;
         let routes = links.iter().filter_map(|link| self.links.watch(&link.name)?.route.borrow().clone());
         routes.for_each(|route| route.measure.notify_one());
+        let _ = timeout(STORE_TIMEOUT, self.pass_over_absent(links)).await;
     }
 
     /// Describes a link, or returns `None` if this process does not own it.
