@@ -150,8 +150,10 @@ async fn a_site_that_lost_its_journal_too_asks_its_peer_before_it_serves() {
     sites.until_readiness(503).await;
     sites.b.kill().await;
     sites.replicator().spawn();
-    let waits = |report: &SiteReport| report.store_error.as_ref().is_some_and(|why| why.contains("empty drives"));
+    let waits =
+        |report: &SiteReport| report.findings().iter().any(|it| it.code == isthmus_report::Code::MayBeIncomplete);
     sites.a.until_status("the store waits for the peer", waits).await;
+    assert_eq!(sites.read("old/001").await, 503);
     sites.b.spawn();
     sites.until_readable("old/001").await;
     sites.until_healthy_with(3).await;

@@ -109,25 +109,26 @@ async fn a_killed_restore_from_minio_continues_with_what_is_missing() {
     };
     let new = site(dir.path(), "new", "", RULE, limited).await;
     let restored = async || {
-        let page = new.s3.list_object_versions().bucket("orders").send().await;
-        page.map_or(0, |page| page.versions().len())
+        let (_, buckets) = new.try_run("bucket list").await;
+        let row = buckets.lines().find_map(|line| line.strip_prefix("orders "));
+        row.and_then(|row| row.split_whitespace().next()?.parse::<usize>().ok()).unwrap_or(0)
     };
+    let lists = async || new.s3.list_object_versions().bucket("orders").send().await.is_ok();
     let kill = async {
         new.until("some objects are restored", async || restored().await >= 2).await;
+        assert!(new.try_run("status").await.1.contains("listings and missing keys get 503"));
         new.kill().await;
     };
     assert_ne!(tokio::join!(new.try_run(RESTORE), kill).0.0, 0);
 
     new.peer("cloud", &proxy.endpoint, "Auto");
+    let requests = proxy.seen().len();
     new.start().await;
-    new.until_degraded("run `isthmus peer restore cloud").await;
-    let (missing, requests) = (OBJECTS + 1 - restored().await, proxy.seen().len());
-    assert!(missing > 0);
-    new.run(RESTORE, 0).await;
+    new.until("the restore has continued by itself, and ended", async || lists().await).await;
     let seen = proxy.seen().split_off(requests);
     let downloads = seen.iter().filter(|it| it.method == "GET" && it.has("versionId") && !it.has("tagging"));
     let keys = BTreeSet::from_iter(downloads.map(|it| &it.path).filter(|path| !path.contains("canary")));
-    assert_eq!(keys.len(), missing);
+    assert!((1..OBJECTS).contains(&keys.len()), "only the missing objects are fetched: {keys:?}");
 
     assert_eq!(read(&new.s3, "orders").await, original);
     assert_settles(&new).await;

@@ -52,6 +52,12 @@ async fn a_wiped_site_calls_no_key_of_a_shared_bucket_missing() {
     for bucket in ["logs", "photos"] {
         assert_eq!(status_of_get(&fra.s3, bucket, "cat").await, Some(503), "{bucket}");
     }
+    let once = without_retries(&fra.s3, TimeoutConfig::builder());
+    let listing = once.list_objects_v2().bucket("logs").send().await.expect_err("the listing would be empty");
+    let creation = once.put_object().bucket("logs").key("cat").if_none_match("*").send().await.expect_err("it exists");
+    let deletion = once.delete_bucket().bucket("logs").send().await.expect_err("the bucket is not empty");
+    let responses = [listing.raw_response(), creation.raw_response(), deletion.raw_response()];
+    assert_eq!(responses.map(|it| it.unwrap().status().as_u16()), [503; 3]);
     let bucket = fra.s3.head_bucket().bucket("photos").send().await.expect_err("the bucket is lost");
     assert_eq!(bucket.raw_response().unwrap().status().as_u16(), 404, "a tool can still create a lost bucket");
 
@@ -87,4 +93,17 @@ async fn the_replacement_of_a_destroyed_site_calls_no_key_missing_before_or_whil
     let invitation = said(root, "peer invite fra --all -s ams", 0);
     said(root, last_command(&invitation), 0);
     assert_eq!(reader.await.unwrap(), 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_replacement_without_a_source_answers_once_an_operator_confirms_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path();
+    let fra = start(root, "fra", "--new-store --bucket photos").await;
+    fra.until_degraded("join a site that has the data").await;
+    assert_eq!(status_of_get(&fra.s3, "photos", "cat").await, Some(503));
+
+    said(root, "failover confirm -s fra", 0);
+    assert_eq!(first_final_status(&fra, "photos").await.unwrap(), 404);
 }

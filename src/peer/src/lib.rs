@@ -137,6 +137,9 @@ pub trait Receiver: Send + Sync + 'static {
     fn instances(&self) -> Option<&Arc<Instances>> {
         None
     }
+    /// Notes that a client has called this site by its name, and refused its certificate. It may know an earlier site of that
+    /// name, but it is not authenticated.
+    fn note_mistaken_call(&self) {}
     /// Whether this receiver supports chunked transfer of large versions, as announced in Hello.
     fn takes_pieces(&self) -> bool {
         false

@@ -206,6 +206,12 @@ fn offers_protocol<S: AsyncRead + AsyncWrite + Unpin>(started: &StartHandshake<S
     started.client_hello().alpn().is_some_and(|mut offered| offered.any(|name| name == what))
 }
 
+/// Whether a TLS handshake failed because the client sent an alert, as it does for a certificate that it does not trust.
+fn is_alert(error: &io::Error) -> bool {
+    let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    matches!(tls, Some(rustls::Error::AlertReceived(_)))
+}
+
 impl Server {
     /// Accepts peer connections until `stop` is cancelled. Open connections then close gracefully on `tasks`.
     pub async fn run(self: Arc<Self>, mut listener: impl Listen, tasks: TaskTracker, stop: CancellationToken) {
@@ -413,7 +419,14 @@ impl Server {
             (_, true) => visit::settings_for_peers(&configs.server),
             _ => configs.server.clone(),
         };
-        let connection = started.into_stream(settings).await.map_err(failed)?;
+        // A replicator offers no ALPN protocol, unlike an HTTPS client.
+        let is_replicator = started.client_hello().alpn().is_none();
+        let is_by_name = started.client_hello().server_name().is_some_and(|name| self.is_own_name(name));
+        let connection = started.into_stream(settings).await;
+        if is_replicator && is_by_name && connection.as_ref().is_err_and(is_alert) {
+            self.receiver.note_mistaken_call();
+        }
+        let connection = connection.map_err(failed)?;
         if joins {
             return Ok(Caller::Visitor(connection, None));
         }
@@ -426,6 +439,11 @@ impl Server {
             true => Caller::Visitor(connection, Some(known)),
             false => Caller::Peer(Authenticated { connection, named, known }),
         })
+    }
+
+    /// Whether a TLS server name has this site's ID as one of its labels.
+    fn is_own_name(&self, name: &str) -> bool {
+        name.split('.').any(|label| label == self.site)
     }
 
     /// Builds the answer to a Hello: this end's windows and abilities, and the epochs asked for.

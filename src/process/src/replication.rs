@@ -401,7 +401,9 @@ impl Bound {
                 .scope(stop.clone().run_until_cancelled_owned(async move { following.users().follow_users().await })),
         );
         let introductions = Introductions::new(local_site.clone(), replicator.channel.clone());
-        let introducing = introductions.clone().run(replicator.members.group_conditions.clone());
+        let introducing = introductions
+            .clone()
+            .run(replicator.members.group_conditions.clone(), replicator.members.listed_by_peers.clone());
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(introducing)));
         let owns_secrets = matches!(source, Source::Folder(_));
         let rotation = Arc::new(Rotation { local: local_site.clone(), owns_secrets, has_separate_store });

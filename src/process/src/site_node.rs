@@ -85,7 +85,7 @@ async fn serve(
     let private_files = PrivateFiles::prepare(None, Some(&settings));
     let stop_node = CancellationToken::new();
     // Empty drives do not say whether the site is a standby, or which keys its peers hold.
-    let may_resync = new_store && mentions(&settings.rules_dir, Kind::Peer);
+    let may_resync = mentions(&settings.rules_dir, Kind::Peer);
     let wait_for_replicator = may_resync || mentions(&settings.rules_dir, Kind::FailoverGroup);
     let options = OpenOptions { wait_for_replicator, ..OpenOptions::default() };
     let (bound, handle, node) =

@@ -1,4 +1,5 @@
 //! Runs the commands of operators on the other subsystems. `isthmus_admin::handlers` offers them over HTTP.
+pub mod confirm;
 pub mod contents;
 pub mod deletes;
 pub mod explain;

@@ -120,7 +120,7 @@ pub struct Replicator {
     pub drill_runner: Arc<DrillRunner>,
     refill: Arc<Refill>,
     fetcher: Arc<inbound::pull::Fetcher>,
-    resync: inbound::pull::Resync,
+    resync: Arc<inbound::pull::Resync>,
     pulls: Arc<inbound::pull::Requests>,
     copies: Arc<outbound::import::pull::CopyPulls>,
     completeness: CompletenessCheck,
@@ -190,8 +190,9 @@ impl Replicator {
         });
         let pulling = Arc::new(pulling);
         inbound::pull::serve(&pulling, &channel);
-        let fetcher = Arc::new(inbound::pull::Fetcher::new(pulling));
+        let fetcher = Arc::new(inbound::pull::Fetcher::new(pulling.clone()));
         let pulls = Arc::new(inbound::pull::Requests::new(fetcher.clone(), tasks.clone()));
+        let resync = Arc::new(inbound::pull::Resync::new(fetcher.clone(), pulls.clone()));
         let verifications = Arc::new(with_clones!(Verifications::new(links, comparer, fetcher, tasks)));
         let jobs = Arc::new(with_clones!(Jobs::new(journal, clock, links)));
         let migrations = operations::migration::Migrations::new(&shared, &status, replan.clone());
@@ -256,11 +257,11 @@ impl Replicator {
                 failover: failover.clone(),
                 tasks: tasks.clone(),
             })),
-            resync: inbound::pull::Resync::new(fetcher.clone(), pulls.clone()),
             fetcher,
             pulls,
             copies,
-            completeness: CompletenessCheck::new(&shared, refill.clone(), rules.clone(), members.clone(), groups),
+            completeness: CompletenessCheck::new(&shared, pulling, resync.clone(), received.clone(), groups),
+            resync,
             receive,
             lost_data: LostDataFetcher::new(store.clone(), reads.clone()),
             reads,
@@ -378,7 +379,7 @@ impl Replicator {
             stopping.run_until_cancelled(self.failover.follow_outages(&self.refill.outages, &*self.fetcher)),
             stopping.run_until_cancelled(self.status.share(&self.shared)),
             stopping.run_until_cancelled(self.resync.run()),
-            stopping.run_until_cancelled(self.completeness.run()),
+            stopping.run_until_cancelled(self.completeness.run(|| self.is_ready())),
             stopping.run_until_cancelled(self.received.clone().run()),
             stopping.run_until_cancelled(self.lifecycle_sources.run(|| self.is_ready() && !self.members.is_loading())),
             stopping.run_until_cancelled(self.lost_data.run(|| self.is_ready())),
@@ -540,7 +541,7 @@ impl Replicator {
             of_group,
             self.failover.reports().iter().flat_map(|group| group.conditions()).collect(),
             self.protection.conditions(),
-            self.resync.conditions(),
+            self.completeness.conditions(),
             self.received.conditions(&links),
             self.received.duplicates(),
             self.lifecycle_sources.conditions(),

@@ -43,6 +43,7 @@ codes! {
     DuplicateSite: "sites with two running instances", "isthmus status";
     FailoverProblem: "problems of failover groups", "isthmus failover status";
     NotRelayed: "buckets of which a peer will never get a third site's versions", "isthmus status";
+    MayBeIncomplete: "sources whose data this site may lack", "isthmus status";
     NotRecovered: "recoveries from a peer that are not complete", "isthmus status";
     MemberNotReady: "peers with which site replication is not ready", "isthmus status";
     IntroductionPending: "sites of the group that are not members here", "isthmus status";

@@ -37,6 +37,7 @@ use storage_core::worker::WorkerStatus;
 use storage_core::{shared_buckets, team_buckets};
 use storage_model::version::{Hlc, Version, VersionId};
 use storage_object::copies::{self, ReplicaCopy};
+use storage_object::gaps::{self, GapsAt};
 use storage_object::holds::{self, Holds};
 use storage_object::locations::{self, Locations};
 use storage_object::migration::{
@@ -216,6 +217,13 @@ operations! {
                 _ = (objects, &result);
                 Ok(None)
             },
+        }
+
+        /// Returns what the site may lack, after saving `update`. Returns `None` if the store does not track that.
+        fn gaps(update: Option<GapsAt>) -> Option<GapsAt> {
+            wire: json(gaps::OPERATION),
+            send: Repeated(HEALTH_TIMEOUT),
+            run: Box::pin(objects.completeness.exchange_gaps(update)).await,
         }
 
         /// Lists or changes the store's pools, and returns them afterwards.

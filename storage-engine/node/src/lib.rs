@@ -158,9 +158,10 @@ impl StoreNode {
         let audit_keeper = node.audit.clone().zip(settings.audit_bucket.clone());
         let audit_keeper = audit_keeper.map(|(log, bucket)| AuditKeeper::new(log, node.objects.clone(), bucket));
         let node = StoreNode { certificate, audit_keeper, configured_pools: Some(configured), ..node };
-        if options.wait_for_replicator {
-            volumes::wait_if_empty(&node.objects).await;
+        if !options.wait_for_replicator {
+            node.objects.completeness.trust_empty_drives();
         }
+        volumes::load_completeness(&node.objects).await;
         if let Some(file) = &settings.encryption_keys_file {
             node.objects.keys().set_file(file.clone());
         }

@@ -36,8 +36,8 @@ pub(super) async fn create_drive_directories(dirs: &[PathBuf]) {
     drop(tokio::time::timeout(CREATE_WAIT_MAX, join_all(creations)).await);
 }
 
-/// Makes the store refuse S3 requests if it is empty, until its replicator has checked it.
-pub(super) async fn wait_if_empty(objects: &Objects) {
+/// Reads what the store may lack. An empty store that waits for its replicator refuses S3 requests from now on.
+pub(super) async fn load_completeness(objects: &Objects) {
     match objects.completeness.track_completeness().await {
         Ok(()) if objects.completeness.current() == Some(Completeness::Unchecked) => {
             tracing::info!("The drives are empty; S3 requests get 503 until the replicator has checked for data loss.");
@@ -49,7 +49,7 @@ pub(super) async fn wait_if_empty(objects: &Objects) {
     }
 }
 
-/// Finishes [`wait_if_empty`] in the background, if too few drives answered at startup.
+/// Finishes [`load_completeness`] in the background, if too few drives answered at startup.
 pub(super) async fn finish_loading(objects: &Objects) {
     if objects.completeness.load_completeness().await.is_ok() {
         return;

@@ -49,7 +49,7 @@ pub use metadata::bucket::document::{AppliedLifecycle, BucketDocument, DocumentK
 pub use metadata::bucket::lock::{BucketLock, Protection};
 pub use metadata::bucket::quota::{BucketUsage, Quota};
 pub use metadata::bucket::state::{Bucket, Versioning};
-pub use metadata::completeness::Completeness;
+pub use metadata::completeness::{Completeness, gaps};
 pub use metadata::condition::Conditions;
 pub use metadata::damage::{LostPage, LostVersion};
 pub use metadata::feed::consumer::{Consumer, ConsumerUsage};

@@ -91,6 +91,7 @@ pub async fn create(handler: &S3Handler, request: S3Request<CreateBucketInput>) 
 }
 
 pub async fn delete(handler: &S3Handler, request: S3Request<DeleteBucketInput>) -> S3Result<()> {
+    handler.objects.reader.require_complete(&request.input.bucket).await.map_err(|error| handler.fail(error))?;
     handler.objects.bucket_admin.delete_bucket(&request.input.bucket).await.map_err(|error| match error {
         Error::BucketNotEmpty if is_set(&request.headers, FORCE_DELETE) => {
             s3_error!(BucketNotEmpty, "{FORCE_DELETE} is supported only for empty buckets; {DELETE_VERSIONS}.")
@@ -114,7 +115,7 @@ pub async fn list(
     if listen::is_asked(&request.uri) {
         return Box::pin(listen::begin(handler, &request, None)).await;
     }
-    crate::serving::check_listing(&handler.objects, "*")?;
+    crate::serving::check_listing(&handler.objects, "*").await?;
     let S3Request { input, extensions, .. } = request;
     let sender = sender(&extensions)?;
     let prefix = input.prefix.clone().unwrap_or_default();

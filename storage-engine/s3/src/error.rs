@@ -95,7 +95,7 @@ pub fn from_object(error: Error, by_id: bool) -> S3Error {
         }
         Error::Incomplete => s3_error!(
             ServiceUnavailable,
-            "This site has lost data and is resyncing it from its peers. The key may not have been restored yet. \
+            "This site may be incomplete, and cannot answer until it has the data of its sources; see `isthmus status`. \
              Please try again.",
         ),
         Error::Full => {

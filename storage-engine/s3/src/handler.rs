@@ -20,7 +20,7 @@ use storage_core::metrics::Metrics;
 use storage_core::trace::TracedRequest;
 use storage_model::version::{Version, VersionId};
 use storage_object::audit::deletes::{DeleteAuthor, DeleteEffect};
-use storage_object::{Bucket, DocumentKind, Error, Objects, OpenedVersion, Upload};
+use storage_object::{Bucket, Conditions, DocumentKind, Error, Objects, OpenedVersion, Upload};
 use storage_services::account::Accounts;
 use storage_services::event::EventRegistry;
 
@@ -141,13 +141,18 @@ impl S3Handler {
         }
     }
 
-    /// Opens a version of this store for reading. While the store is being resynced, a missing version is reported as unavailable.
+    /// Refuses a conditional write while the site may lack the version that would decide it.
+    pub(crate) async fn admit_conditions(&self, bucket: &str, conditions: &Conditions) -> S3Result<()> {
+        if !conditions.are_set() {
+            return Ok(());
+        }
+        self.objects.reader.require_complete(bucket).await.map_err(|error| self.fail(error))
+    }
+
+    /// Opens a version of this store for reading. While the site may be incomplete, a doubtful answer is reported as unavailable.
     pub async fn open(&self, bucket: &str, key: &str, id: Option<&str>) -> S3Result<OpenedVersion> {
         let id = version_id(id)?;
-        let opened = self.objects.reader.open(bucket, key, id).await.map_err(|error| match error {
-            Error::NoSuchKey | Error::NoSuchVersion if self.objects.reader.is_incomplete() => Error::Incomplete,
-            error => error,
-        });
+        let opened = self.objects.reader.open_if_known(bucket, key, id).await;
         opened.map_err(|e| self.unread_by_id(e, id.is_some()))
     }
 }

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use storage_drive::Space;
 use storage_object::bucket::name;
 pub use storage_object::freshness::{Freshness, Verdict};
+use storage_object::gaps::{Cause, Gap};
 use storage_object::pools::{PoolState, SetStatus};
 use storage_object::site_roles::Role;
 use storage_object::{Completeness, Error, Objects};
@@ -124,9 +125,15 @@ impl<'a> Probe<'a> {
         if bucket.is_some_and(|bucket| objects.fences().check(bucket, self.is_write).is_some()) {
             return Ok(Some(Obstacle::Drill));
         }
+        let covers = |gap: &Gap| bucket.is_none_or(|bucket| gap.covers(bucket));
+        let is_recovering = objects.completeness.has_gap(|gap| covers(gap) && gap.brings_old_versions());
+        let awaits_peer = objects.completeness.has_gap(|gap| covers(gap) && gap.cause != Cause::Unchecked);
         Ok(match verdict.freshness {
+            _ if is_recovering => Some(Obstacle::Resyncing),
             _ if objects.completeness.current() == Some(Completeness::Resyncing) => Some(Obstacle::Resyncing),
             Freshness::Resyncing => Some(Obstacle::Resyncing),
+            _ if awaits_peer => Some(Obstacle::CatchingUp),
+            _ if objects.completeness.has_gap(covers) => Some(Obstacle::Starting),
             Freshness::CatchingUp => Some(Obstacle::CatchingUp),
             Freshness::Current => (self.is_write && objects.coordinator.lacks_synchronous_peers(bucket).await?)
                 .then_some(Obstacle::NoSynchronousPeer),
@@ -146,7 +153,7 @@ fn is_full(objects: &Objects) -> bool {
 }
 
 fn may_lack(objects: &Objects, bucket: &str) -> bool {
-    objects.coordinator.site_roles.may_lack(bucket, || objects.reader.is_incomplete())
+    objects.reader.may_lack(bucket) || objects.coordinator.site_roles.may_lack(bucket, || false)
 }
 
 fn site_behind_error() -> S3Error {
@@ -157,23 +164,22 @@ fn site_behind_error() -> S3Error {
 }
 
 /// Refuses the listing of a bucket, or with `*` of all buckets, if the site knows that it would be incomplete.
-pub(crate) fn check_listing(objects: &Objects, bucket: &str) -> S3Result<()> {
+pub(crate) async fn check_listing(objects: &Objects, bucket: &str) -> S3Result<()> {
+    objects.reader.require_complete(bucket).await.map_err(|error| crate::error::from_object(error, false))?;
     if may_lack(objects, bucket) { Err(site_behind_error()) } else { Ok(()) }
 }
 
 /// Returns the error that replaces a 404 with this code, if the site knows that it may be untrue.
 pub(crate) fn doubt_absence(objects: &Objects, bucket: &str, names_key: bool, code: &str) -> Option<S3Error> {
     // A request for the bucket itself keeps its 404, because the resync may wait for someone to create that bucket.
-    if code == "NoSuchBucket" && names_key && objects.reader.is_incomplete() {
+    if code == "NoSuchBucket" && names_key && objects.reader.may_lack(bucket) {
         return Some(crate::error::from_object(Error::Incomplete, false));
     }
 
-    let is_doubtful = match code {
-        "NoSuchBucket" => may_lack(objects, bucket),
-        // During a resync, the peers have already been asked for the key.
-        "NoSuchKey" | "NoSuchVersion" => objects.coordinator.site_roles.may_lack(bucket, || false),
-        _ => false,
-    };
+    // The reader has already applied the gaps to a key.
+    let is_absence = matches!(code, "NoSuchBucket" | "NoSuchKey" | "NoSuchVersion");
+    let is_resyncing = || code == "NoSuchBucket" && objects.reader.may_lack(bucket) && objects.reader.is_incomplete();
+    let is_doubtful = is_absence && objects.coordinator.site_roles.may_lack(bucket, is_resyncing);
     is_doubtful.then(site_behind_error)
 }
 

@@ -78,7 +78,7 @@ async fn switch(State(replicator): State<Arc<Replicator>>, Query(query): Query<F
 }
 
 async fn confirm(State(replicator): State<Arc<Replicator>>, Query(query): Query<FailoverQuery>) -> Response {
-    RouteGroup::Store.respond(replicator.failover.confirm(query.group()).await)
+    RouteGroup::Store.respond(isthmus_replicator::commands::confirm::confirm(&replicator, query.group()).await)
 }
 
 async fn force(State(replicator): State<Arc<Replicator>>, Query(query): Query<FailoverQuery>) -> Response {

@@ -141,7 +141,13 @@ impl RoleCommand {
             }
             Self::Confirm(GroupAtSite { group: GroupName { group }, request }) => {
                 let confirm = call(&request.socket, api::CONFIRM_ROLE).query(&[("group", &*group)]);
-                let report = confirm.within(START_TIMEOUT).send().await?;
+                let report: GroupReport = confirm.within(START_TIMEOUT).send().await?;
+                if report.group.is_empty() {
+                    output::data_or(request.output, &report, || {
+                        say!("CONFIRMED  site {} answers clients with the data that it has", report.site);
+                    });
+                    return Ok(exit::OK);
+                }
                 let (verdict, code) = if report.role == Role::Unconfirmed {
                     ("UNCONFIRMED", exit::DEGRADED)
                 } else {

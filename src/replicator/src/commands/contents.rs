@@ -3,12 +3,17 @@ use crate::Replicator;
 use crate::error::AdminError;
 use crate::inbound::pull::{Purpose, Request};
 use isthmus_report::contents::ContentsReport;
+use isthmus_rule::Resources;
 use serde::Deserialize;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
 /// How long a response waits for the end of the work.
 const WAIT: Duration = Duration::from_secs(1);
+/// How long a request waits for a Peer that was just written.
+const APPLY_WAIT: Duration = Duration::from_secs(3);
+const APPLY_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Deserialize)]
 pub struct ContentsQuery {
@@ -27,8 +32,15 @@ impl From<ContentsQuery> for Request {
 pub async fn start(replicator: &Replicator, query: ContentsQuery) -> Result<ContentsReport, AdminError> {
     let kind = if query.restore { "site or external target" } else { "site" };
     let unknown = format!("no other {kind} is a peer named {}; run `isthmus peer list`", query.peer);
-    let set = replicator.links.applied();
-    let is_known = set.peers.contains_key(&query.peer) || query.restore && set.foreign.contains_key(&query.peer);
+    let is_in =
+        |set: &Resources| set.peers.contains_key(&query.peer) || query.restore && set.foreign.contains_key(&query.peer);
+
+    // `peer list` shows a Peer as soon as it is written, which is before the replicator has applied it.
+    let deadline = Instant::now() + APPLY_WAIT;
+    while !is_in(&replicator.links.applied()) && Instant::now() < deadline {
+        sleep(APPLY_POLL).await;
+    }
+    let is_known = is_in(&replicator.links.applied());
     Ok(soon(is_known.then(|| replicator.pulls.start(query.into())).ok_or(AdminError::NotFound(unknown))?).await)
 }
 

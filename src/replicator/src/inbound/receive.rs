@@ -125,6 +125,10 @@ impl Rejection {
 #[async_trait]
 #[isthmus_macros::outline]
 impl Receiver for SiteReceiver {
+    fn note_mistaken_call(&self) {
+        self.refill.note_call();
+    }
+
     async fn receive(&self, incoming: Incoming) -> Ack {
         self.receive_traced(incoming, None).await
     }

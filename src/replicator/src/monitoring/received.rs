@@ -18,7 +18,7 @@ use crate::state::tasks::Tasks;
 use catch_up::{Gap, Offer, Source};
 use contact::{Answer, Contact, Heard};
 use figures::Figures;
-use isthmus_backend::{ProvisionRequest, Store};
+use isthmus_backend::Store;
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::{CallError, SiteChannel};
 use isthmus_peer::instances::Instance;
@@ -330,7 +330,6 @@ impl Receipts {
             _ if self.figures.past_loss().is_none() => Freshness::Resyncing,
             Freshness::Current if !catch_up::gives_up_clients(&sources) => Freshness::Current,
             _ if is_awaiting || catch_up::keeps_waiting(&sources, is_patient) => Freshness::CatchingUp,
-            _ if self.may_be_wiped(&owing).await? => Freshness::CatchingUp,
             _ => Freshness::Current,
         };
         verdict.stands_in = self.stands_in(&owing, is_standby);
@@ -354,27 +353,6 @@ impl Receipts {
             Some(Obstacle::CatchingUp) => Offer::CatchesUp(catch_up::lacking(&sources).filter(|_| !is_awaiting)),
             Some(_) => Offer::Refuses,
         })
-    }
-
-    /// Whether the site has no objects, and has never heard from a silent peer that replicates to it. Only that peer knows whether
-    /// the site is new or has lost everything. The `members` of failover groups are awaited through the roles.
-    async fn may_be_wiped(&self, members: &BTreeMap<String, bool>) -> anyhow::Result<bool> {
-        let is_unheard = |doc: &PeerDoc| {
-            let sends =
-                !doc.inbound.is_empty() || self.sender.members.with(&doc.name, |it, _| it.receives) == Some(true);
-            // A peer that merely does not support the request has no stall.
-            let is_silent = matches!(self.heard(&doc.site_id), Heard { answer: Answer::Silent, stall: Some(_), .. });
-            sends && is_silent && self.figures.get(&doc.site_id).is_none() && !members.contains_key(&doc.site_id)
-        };
-        let has_unheard = self.sender.status.links.applied().peers.values().any(is_unheard);
-        let Some(buckets) = self.sender.members.provisioning.as_ref().filter(|_| has_unheard) else { return Ok(false) };
-        let Some(list) = buckets.provision(ProvisionRequest::List).await? else { return Ok(false) };
-        for bucket in &list.buckets {
-            if !list.reserved.contains_key(bucket) && !self.store.list_versions(bucket, None, 1).await?.is_empty() {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     /// Returns the last answer of the peer with this site ID.

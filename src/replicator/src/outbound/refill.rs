@@ -10,6 +10,7 @@
 mod links;
 mod marks;
 mod remembered;
+mod witnesses;
 
 pub use super::send::losses::{LinkLosses, Losses};
 use crate::state::observations::{Observations, check_round};
@@ -27,11 +28,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_core::worker;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 /// Prefix of the states in the journal: `own`, `peer/<siteID>`, `compared/<link>` and `fetched/<link>`.
 const ROOT: &str = "refill/";
+/// The name under which the journal has the loss of the last site that this one has replaced.
+const REPLACED_SITE: &str = "replaced-site";
 /// How often the local store's high-water mark is renewed. A loss of what was written since the last mark can go unnoticed.
 const MARK_EVERY: Duration = Duration::from_secs(5);
 /// How far the clocks of two replicators of a site may differ, milliseconds.
@@ -62,6 +65,8 @@ pub struct Refill {
     is_started: watch::Sender<bool>,
     /// When the local store last lost data; see [`Refill::last_loss`].
     last_loss: Arc<AtomicU64>,
+    /// Wakes the check of the site's gaps.
+    pub(crate) news: Notify,
     /// What else the bucket checks of incoming links reveal, for status reports.
     pub(crate) observations: Arc<Observations>,
     /// The peers whose writes this site lacks because a forced failover went without them.
@@ -83,6 +88,10 @@ struct Memory {
     peers: BTreeMap<String, StoreMark>,
     /// The site IDs of the peers whose high-water mark for the local store has been checked.
     heard: BTreeSet<String>,
+    /// The site IDs of those peers, and of the ones that have no mark.
+    answered: BTreeSet<String>,
+    /// When a client last called this site by its name, and refused its certificate.
+    called_at: Option<Instant>,
     /// For each link, the latest data losses after which it has compared all keys.
     compared: BTreeMap<String, Losses>,
     /// For each link, the latest data loss after which this site's own versions were fetched from its peer.
@@ -134,6 +143,7 @@ impl Refill {
     /// Creates an empty tracker. [`Refill::learn`] loads the state from the journal.
     pub(crate) fn new(store: Arc<dyn Store>, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
         Refill {
+            news: Notify::new(),
             observations: Arc::default(),
             outages: Arc::default(),
             store,
@@ -158,7 +168,11 @@ impl Refill {
         self.memory.lock().declared = Some(loss);
     }
 
+    /// Returns what the operator has declared. A site that replaces a lost one remembers that until its resync ends.
     pub(crate) fn declared_loss(&self) -> Option<DeclaredLoss> {
+        if self.open_loss() == Some(self.fetched_after(REPLACED_SITE)) {
+            return Some(DeclaredLoss::Site);
+        }
         self.memory.lock().declared
     }
 
@@ -168,8 +182,14 @@ impl Refill {
         let _judging = self.judging.lock().await;
         let first_end = self.memory.lock().first_end.clone();
         if let Some((_, end)) = first_end {
-            let declared = self.declared_loss().map(|_| self.mark_of_new_loss(end.clone()));
-            self.evaluate_at(end, declared.as_ref()).await;
+            let declared = self.memory.lock().declared;
+            let mark = declared.map(|_| self.mark_of_new_loss(end.clone()));
+            self.evaluate_at(end, mark.as_ref()).await;
+            if let Some(loss) = self.open_loss()
+                && declared == Some(DeclaredLoss::Site)
+            {
+                self.set_fetched(REPLACED_SITE, loss).await;
+            }
         }
         self.is_started.send_replace(true);
     }
@@ -272,6 +292,10 @@ impl Refill {
             && self.evaluate_store(bucket, Some(told)).await
         {
             self.memory.lock().heard.insert(site.into());
+        }
+        // A request without a bucket only carries the peer's own mark.
+        if self.has_heard(site) || news.remembered.is_none() && !bucket.is_empty() {
+            self.note_answer(site);
         }
         let Some(told) = &news.own else { return };
         if self.memory.lock().peers.get(site).is_some_and(|known| !is_newer(known, told)) {
@@ -485,6 +509,7 @@ impl Refill {
             memory.own = Some(own);
             tracing::info!(versions = memory.versions, "Finished resyncing the local store from peers.");
             (memory.versions, memory.waits_for) = Default::default();
+            self.news.notify_one();
         }
     }
 
@@ -500,7 +525,9 @@ impl Refill {
 
     fn show_loss(&self, memory: &Memory) {
         let loss = memory.own.as_ref().map_or(0, |own| own.mark.loss);
-        self.last_loss.store(loss, Ordering::Relaxed);
+        if self.last_loss.swap(loss, Ordering::Relaxed) != loss {
+            self.news.notify_one();
+        }
     }
 }
 

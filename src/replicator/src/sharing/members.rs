@@ -148,6 +148,8 @@ pub struct Members {
     pub(crate) progress: watch::Sender<()>,
     /// What keeps the group from being complete. `setup/site_replication/introductions.rs` publishes it.
     pub group_conditions: watch::Sender<Vec<Condition>>,
+    /// The sites that the members list, each with whether it is down, or `None` without a list. It has the same publisher.
+    pub listed_by_peers: watch::Sender<Option<BTreeMap<String, bool>>>,
     /// Limits the requests of waiting links that stay open at the store.
     open_waits: Semaphore,
     /// What the store was last told to share. It is locked during that request.
@@ -193,6 +195,7 @@ impl Members {
             is_doubtful: AtomicBool::new(false),
             mass_deletes: Mutex::default(),
             group_conditions: Default::default(),
+            listed_by_peers: Default::default(),
             open_waits: Semaphore::new(clearance::OPEN_WAITS_MAX),
             provisioning,
             all,

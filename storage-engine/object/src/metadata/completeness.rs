@@ -4,10 +4,16 @@
 //! a system object, so it survives restarts. A store without that object is complete, unless it holds nothing at all.
 //!
 //! The result names the feed position that was checked, so it never applies to drives that were replaced meanwhile.
+//!
+//! The same object has the site's [`gaps`], which say what it may lack.
+pub mod gaps;
+
 use super::feed::Feed;
 use super::system::SystemObjects;
 use super::system::document::DocumentContent;
 use crate::Error;
+use gaps::{Cause, Gap, Gaps, GapsAt};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +23,8 @@ use storage_core::feed::Cursor;
 const KEY: &str = "completeness";
 /// The field of the system object that holds the state, as JSON.
 const FIELD: &str = "state";
+/// The field that holds the gaps, as JSON.
+const GAPS_FIELD: &str = "gaps";
 
 /// Whether a store holds everything that its site has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +43,11 @@ pub struct CompletenessState {
     feed: Arc<Feed>,
     /// The discriminant of a [`Completeness`], or 0 if the store does not track it.
     current: AtomicU8,
+    gaps: Mutex<Gaps>,
+    /// Whether a gap is open, so that a request need not take the lock.
+    has_gaps: AtomicBool,
+    /// Whether this process found the drives empty.
+    was_empty: AtomicBool,
     /// Whether an empty store counts as complete, instead of waiting for its replicator.
     trusts_empty_drives: AtomicBool,
     /// Whether the state has been read from the drives. The lock is held while they are read or written, so that the drives and
@@ -44,8 +57,8 @@ pub struct CompletenessState {
 
 impl CompletenessState {
     pub(crate) fn new(system: Arc<SystemObjects>, feed: Arc<Feed>) -> Self {
-        let (current, trusts_empty_drives, is_loaded) = Default::default();
-        CompletenessState { system, feed, current, trusts_empty_drives, is_loaded }
+        let (current, gaps, has_gaps, was_empty, trusts_empty_drives, is_loaded) = Default::default();
+        CompletenessState { system, feed, current, gaps, has_gaps, was_empty, trusts_empty_drives, is_loaded }
     }
 
     /// Returns whether the store is complete, or `None` if it does not track that.
@@ -58,6 +71,43 @@ impl CompletenessState {
         }
     }
 
+    /// Whether a gap is open that `selects` accepts.
+    pub fn has_gap(&self, selects: impl Fn(&Gap) -> bool) -> bool {
+        self.has_gaps.load(Ordering::Acquire) && self.gaps.lock().open.iter().any(selects)
+    }
+
+    /// Whether an operator has let the site serve clients although its resync has not ended.
+    pub(crate) fn accepts_loss(&self) -> bool {
+        self.gaps.lock().accepts_loss
+    }
+
+    /// Opens a gap if the drives were empty, which lasts until the replicator in this process has checked the store.
+    pub fn expect_check(&self) {
+        if self.was_empty.load(Ordering::Relaxed) {
+            let open = [Gap::of_site(Cause::Unchecked, "", 0)].into();
+            self.publish_gaps(Gaps { open, is_new: true, ..Gaps::default() });
+        }
+    }
+
+    /// Saves `update`, unless it concerns drives that have been replaced since. Returns the gaps afterwards, or `None` if the
+    /// store does not track them.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], [`Error::Full`]: the gaps are unchanged; call again.
+    pub async fn exchange_gaps(&self, update: Option<GapsAt>) -> Result<Option<GapsAt>, Error> {
+        self.load_completeness().await?;
+        let _saving = self.is_loaded.lock().await;
+        let Some(state) = self.current() else { return Ok(None) };
+        if let Some(GapsAt { gaps, end }) = update
+            && !self.feed.end().has_lost(&Cursor(end.into()))
+        {
+            self.save_completeness(state, &gaps).await?;
+            self.publish_gaps(gaps);
+        }
+        let gaps = self.gaps.lock().clone();
+        Ok(Some(GapsAt { gaps, end: self.feed.end().0.to_vec() }))
+    }
+
     /// Starts tracking completeness. Call it before anything else is written, or a new store no longer looks empty.
     ///
     /// # Errors
@@ -67,7 +117,7 @@ impl CompletenessState {
         self.load_completeness().await
     }
 
-    /// Makes an empty store count as complete. Tracking then only keeps a resync known to the store's other nodes.
+    /// Makes an empty store serve clients until a replicator tells it of a gap.
     pub fn trust_empty_drives(&self) {
         self.trusts_empty_drives.store(true, Ordering::Relaxed);
     }
@@ -84,14 +134,23 @@ impl CompletenessState {
         let waits = !self.trusts_empty_drives.load(Ordering::Relaxed);
         if let Some(saved) = self.system.presumed_document(KEY).await? {
             let state = saved.content.fields.get(FIELD).and_then(|text| serde_json::from_str(text).ok());
-            self.publish_completeness(match state.unwrap_or(Completeness::Unchecked) {
+            let state = state.unwrap_or(Completeness::Unchecked);
+            let gaps = saved.content.fields.get(GAPS_FIELD).and_then(|text| serde_json::from_str(text).ok());
+            self.publish_gaps(gaps.unwrap_or(Gaps { is_new: state == Completeness::Unchecked, ..Gaps::default() }));
+            self.publish_completeness(match state {
                 Completeness::Unchecked if !waits => Completeness::Complete,
                 state => state,
             });
-        } else if waits && self.system.is_empty().await? {
-            self.save_completeness(Completeness::Unchecked).await?;
         } else {
-            self.publish_completeness(Completeness::Complete);
+            let is_empty = self.system.is_empty().await?;
+            let gaps = Gaps { is_new: is_empty, ..Gaps::default() };
+            let state = if waits && is_empty { Completeness::Unchecked } else { Completeness::Complete };
+            if state == Completeness::Unchecked {
+                self.save_completeness(state, &gaps).await?;
+            }
+            self.was_empty.store(is_empty, Ordering::Relaxed);
+            self.publish_gaps(gaps);
+            self.publish_completeness(state);
         }
         *is_loaded = true;
         Ok(())
@@ -107,16 +166,24 @@ impl CompletenessState {
         if self.current().is_none_or(|current| current == state) || self.feed.end().has_lost(checked_end) {
             return Ok(());
         }
-        self.save_completeness(state).await?;
+        let gaps = self.gaps.lock().clone();
+        self.save_completeness(state, &gaps).await?;
         self.publish_completeness(state);
         tracing::info!(?state, "The replicator has checked the store for data loss.");
         Ok(())
     }
 
-    async fn save_completeness(&self, state: Completeness) -> Result<(), Error> {
+    async fn save_completeness(&self, state: Completeness, gaps: &Gaps) -> Result<(), Error> {
         let text = serde_json::to_string(&state).expect("the value serializes to JSON");
-        let fields = BTreeMap::from([(FIELD.to_owned(), text)]);
+        let gaps = serde_json::to_string(gaps).expect("the value serializes to JSON");
+        let fields = BTreeMap::from([(FIELD.to_owned(), text), (GAPS_FIELD.to_owned(), gaps)]);
         self.system.put_document(KEY, &DocumentContent { fields, ..DocumentContent::default() }).await.map(drop)
+    }
+
+    fn publish_gaps(&self, gaps: Gaps) {
+        let mut published = self.gaps.lock();
+        self.has_gaps.store(!gaps.open.is_empty(), Ordering::Release);
+        *published = gaps;
     }
 
     fn publish_completeness(&self, state: Completeness) {
@@ -168,6 +235,22 @@ mod tests {
         assert_eq!(store.completeness.current(), Some(Complete));
         store.completeness.set_completeness(Resyncing, &store.feed.end()).await.unwrap();
         assert_eq!(after_restart(&store).await, Some(Resyncing));
+    }
+
+    #[tokio::test]
+    async fn gaps_survive_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = empty_store(&dir, "new");
+        store.completeness.trust_empty_drives();
+        store.completeness.track_completeness().await.unwrap();
+        let mut update = store.completeness.exchange_gaps(None).await.unwrap().unwrap();
+        assert!(update.gaps.is_new && !store.reader.may_lack("logs"));
+
+        update.gaps.open.insert(Gap::of_site(Cause::Unheard, "ams", 0));
+        store.completeness.exchange_gaps(Some(update)).await.unwrap();
+        let restarted = Objects::new(store.sets.drives(), 0, Arc::new(SystemClock), Origin::new("fra"));
+        restarted.completeness.track_completeness().await.unwrap();
+        assert!(store.reader.may_lack("logs") && restarted.reader.may_lack("logs"));
     }
 
     #[tokio::test]

@@ -2,11 +2,13 @@
 //!
 //! Metadata comes from a read quorum, and data from any k shards (`blob`). A version that has not been replicated here
 //! yet can be read from another site (`neighbour`).
+mod doubt;
 pub(crate) mod history;
 pub mod list;
 pub(crate) mod neighbour;
 pub(crate) mod past;
 
+use crate::gaps::Cause;
 use crate::metadata::bucket::Buckets;
 use crate::metadata::completeness::CompletenessState;
 use crate::metadata::encryption::{Encryptor, read_parts};
@@ -118,10 +120,13 @@ impl Reader {
         let missing = match self.open(bucket, key, version).await {
             Err(missing @ (Error::NoSuchKey | Error::NoSuchVersion)) => missing,
             // A version that was written after the delete marker may be among the data that this store has lost.
-            Err(deleted @ Error::DeleteMarker { .. }) if version.is_none() && self.is_incomplete() => deleted,
+            Err(deleted @ Error::DeleteMarker { .. }) if version.is_none() && self.may_lack(bucket) => deleted,
+            Ok(held) if version.is_none() && self.may_be_replaced(bucket, held.version()) => {
+                return Box::pin(self.open_newer(bucket, key, held)).await;
+            }
             opened => return opened,
         };
-        Box::pin(self.open_at_neighbour(bucket, key, version, missing)).await
+        Box::pin(self.open_missing(bucket, key, version, missing)).await
     }
 
     /// Opens a version at another site. `missing` is the error that this store would return by itself.
@@ -134,8 +139,12 @@ impl Reader {
     ) -> Result<OpenedVersion, Error> {
         let Some(neighbour) = self.neighbour.get() else { return Err(missing) };
         // A neighbour that has not learned of the data loss yet does not ask every site that may have the key.
-        let is_uninformed = self.is_incomplete() && !neighbour.is_incomplete();
-        let Some(found) = neighbour.find(bucket, key, version).await? else {
+        let is_uninformed = self.is_incomplete() && !neighbour.is_incomplete() && !self.completeness.accepts_loss();
+        let found = match neighbour.find(bucket, key, version).await {
+            Err(Error::Incomplete) if self.completeness.accepts_loss() => return Err(missing),
+            found => found?,
+        };
+        let Some(found) = found else {
             return Err(if is_uninformed { Error::Incomplete } else { missing });
         };
         let is_asked_for = found.version.key == key && version.is_none_or(|id| id == found.version.id);
@@ -155,9 +164,18 @@ impl Reader {
                 return Err(missing);
             }
         }
+        self.opened_elsewhere(bucket, found, version.is_none()).await
+    }
+
+    async fn opened_elsewhere(
+        self: &Arc<Self>,
+        bucket: &str,
+        found: RemoteVersion,
+        is_latest: bool,
+    ) -> Result<OpenedVersion, Error> {
         let bucket = self.buckets.bucket_by_name(bucket).await?;
         Ok(OpenedVersion {
-            is_latest: version.is_none(),
+            is_latest,
             versioned: true,
             record: Record::new(bucket.id, found.version.clone(), Default::default()).into(),
             reader: self.clone(),
@@ -170,6 +188,7 @@ impl Reader {
     /// Whether this store has lost data and has not finished resyncing it.
     pub fn is_incomplete(&self) -> bool {
         self.completeness.current().is_some_and(|state| state != Completeness::Complete)
+            || self.completeness.has_gap(|gap| gap.cause == Cause::Lost)
             || self.neighbour.get().is_some_and(|neighbour| neighbour.is_incomplete())
     }
 

@@ -77,7 +77,7 @@ async fn page(handler: &S3Handler, extensions: &Extensions, bucket: &str, list: 
         handler.bucket_seen(extensions, bucket).await?;
         return Ok(ListPage::default());
     }
-    crate::serving::check_listing(&handler.objects, bucket)?;
+    crate::serving::check_listing(&handler.objects, bucket).await?;
     budget::reserve(Need::LISTING).await?;
     if let Some(view) = &sender(extensions)?.view {
         // Nothing remembers the keys that a view has passed, so a retry would get no further than an empty page does.

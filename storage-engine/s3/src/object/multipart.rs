@@ -235,6 +235,7 @@ pub async fn complete(
     let S3Request { input, uri, headers, extensions, .. } = request;
     let stated = checksum::of_whole(&headers)?;
     let conditions = conditions(input.if_match, input.if_none_match);
+    handler.admit_conditions(&input.bucket, &conditions).await?;
     let named = input.multipart_upload.and_then(|u| u.parts).unwrap_or_default();
     if named.is_empty() {
         return Err(s3_error!(MalformedXML, "The request must list at least one part."));

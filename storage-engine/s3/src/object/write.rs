@@ -106,6 +106,8 @@ pub async fn put(handler: &S3Handler, request: S3Request<PutObjectInput>) -> S3R
         ..NewObject::default()
     };
 
+    handler.admit_conditions(&input.bucket, &put.conditions).await?;
+
     // The future is large, so it is pinned here instead of being moved into the trace's own future.
     let writing = std::pin::pin!(handler.objects.operations.put(&input.bucket, &input.key, put, body));
     let written = traced.follow(writing, |w| Some(w.version.id)).await.map_err(|e| handler.fail(e))?;
@@ -177,6 +179,7 @@ pub async fn copy(handler: &S3Handler, request: S3Request<CopyObjectInput>) -> S
     put.encryption = encryption::asked(handler, &headers, input.server_side_encryption.as_ref(), own_key.as_ref())?;
     put.expect.customer_key = own_key.as_ref().map(|given| given.key.clone());
     put.conditions = header_conditions(&headers)?;
+    handler.admit_conditions(&input.bucket, &put.conditions).await?;
 
     // Checksums are computed again, because that of a multipart source covers its parts and not the whole object.
     put.expect.size_bytes = Some(from.size_bytes);
@@ -221,6 +224,7 @@ pub async fn delete(handler: &S3Handler, request: S3Request<DeleteObjectInput>) 
         written_seconds: seconds(input.if_match_last_modified_time.as_ref())?,
         ..conditions(input.if_match, None)
     };
+    handler.admit_conditions(&input.bucket, &conditions).await?;
     let bypass = sender(&extensions)?.bypasses(input.bypass_governance_retention, &input.bucket, &input.key);
     let how = DeleteOptions { conditions, bypass, traceparent: traced.traceparent() };
     let deleting = absent_is_deleted(handler.objects.operations.delete_for(&input.bucket, &input.key, id, how));
@@ -326,6 +330,10 @@ async fn delete_named(
         written_seconds: seconds(named.last_modified_time.as_ref())?,
         ..conditions(if_match, None)
     };
+    // Unlike a single write, this does not wait for a gap to close, because each further key would wait again.
+    if conditions.are_set() && handler.objects.reader.may_lack(bucket) {
+        return Err(handler.fail(Error::Incomplete));
+    }
     let how = DeleteOptions { conditions, bypass, traceparent: traceparent.clone() };
     let deleting = absent_is_deleted(handler.objects.operations.delete_for(bucket, &named.key, id, how));
     let deleted = deleting.await.map_err(|error| {

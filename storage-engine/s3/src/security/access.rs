@@ -601,13 +601,10 @@ impl Authorizer {
         // A version that has not been replicated here yet is read from another site, as the operation would do.
         let found = match action {
             "s3:GetObject" | "s3:GetObjectVersion" => self.objects.reader.open_anywhere(bucket, key, id).await,
-            _ => self.objects.reader.open(bucket, key, id).await,
+            _ => self.objects.reader.open_if_known(bucket, key, id).await,
         };
         let opened = match found {
             Ok(opened) => opened,
-            Err(Error::NoSuchKey | Error::NoSuchVersion) if self.objects.reader.is_incomplete() => {
-                return Err(error::from_object(Error::Incomplete, id.is_some()));
-            }
             Err(absent @ (Error::NoSuchKey | Error::NoSuchVersion | Error::DeleteMarker { .. })) => {
                 let target = Target { bucket: need.bucket.clone(), key: need.key.clone(), query: BTreeMap::new() };
                 return match verdict.is_allowed() || may_list(user, case.facts, Some(rules), &target) {

@@ -70,8 +70,13 @@ impl Introductions {
         this
     }
 
-    /// Runs until the future is dropped, and publishes what needs an operator to `conditions`.
-    pub async fn run(self: Arc<Self>, conditions: watch::Sender<Vec<Condition>>) {
+    /// Runs until the future is dropped, and publishes what needs an operator to `conditions`. `listed` gets the sites that the
+    /// members list, each with whether it is down.
+    pub async fn run(
+        self: Arc<Self>,
+        conditions: watch::Sender<Vec<Condition>>,
+        listed: watch::Sender<Option<BTreeMap<String, bool>>>,
+    ) {
         let mut holds = Holds { started: Some(Instant::now()), told: BTreeMap::new() };
         let mut worker = None;
         loop {
@@ -79,6 +84,7 @@ impl Introductions {
             self.heard.lock().retain(|peer, _| members.iter().any(|member| member.peer == *peer));
             if members.is_empty() {
                 conditions.send_replace(Vec::new());
+                listed.send_replace(None);
                 self.channel.hold(BTreeSet::new());
                 self.members_differ(&members).await;
                 continue;
@@ -91,6 +97,7 @@ impl Introductions {
                 }
             }
             conditions.send_replace(worker.pass(self.pass(&members, &mut holds)).await);
+            listed.send_replace(self.listed_sites(&members));
             tokio::time::sleep(PAUSE).await;
             if holds.started.is_some() {
                 continue;
@@ -105,6 +112,22 @@ impl Introductions {
                 () = tokio::time::sleep(interval) => {}
             }
         }
+    }
+
+    /// Returns the sites in the members' rosters, each with whether it is down, or `None` if there is no roster.
+    fn listed_sites(&self, members: &[Member]) -> Option<BTreeMap<String, bool>> {
+        let heard = self.heard.lock();
+        let mut all: Option<BTreeMap<String, bool>> = None;
+        for member in members.iter().filter(|member| member.introductions) {
+            let Some(roster) = heard.get(&member.peer) else { continue };
+            let all = all.get_or_insert_default();
+            for (site, listed) in roster.members.iter().flatten() {
+                if !member.group.spec.removed_sites.contains(site) {
+                    *all.entry(site.clone()).or_default() |= listed.is_awaited;
+                }
+            }
+        }
+        all
     }
 
     /// Returns the members that exchange rosters.
@@ -229,7 +252,8 @@ impl Introductions {
             {
                 roster.others.extend(introduction.filter(|it| it.ca.len() <= CA_BYTES_MAX));
             }
-            listed.insert(other.site_id, Listed { refuses, authorities });
+            let is_awaited = member.is_introduced_to(&other) && !self.channel.is_connected(&other.peer);
+            listed.insert(other.site_id, Listed { refuses, authorities, is_awaited });
         }
         Roster { members: Some(listed), ..roster }
     }

@@ -31,6 +31,8 @@ pub(super) struct Listed {
     pub refuses: bool,
     /// The digests of its CAs, which distinguish it from an earlier site of the same name.
     pub authorities: BTreeSet<String>,
+    /// Whether it is down, and would otherwise be introduced to the site that receives the roster.
+    pub is_awaited: bool,
 }
 
 impl Roster {

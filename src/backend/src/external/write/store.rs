@@ -15,6 +15,7 @@ use storage_core::worker::WorkerStatus;
 use storage_model::version::{Hlc, Version, VersionId};
 use storage_object::audit::AuditEntry;
 use storage_object::copies::{ReplicaCopy, Restore, Restored};
+use storage_object::gaps::GapsAt;
 use storage_object::holds::{self, Holds};
 use storage_object::locations::Locations;
 use storage_object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
@@ -177,6 +178,10 @@ impl ObjectOperations for ExternalStore {
         &self,
         _result: Option<(Completeness, Cursor)>,
     ) -> Result<Option<(Completeness, Cursor)>, Error> {
+        Ok(None)
+    }
+
+    async fn gaps(&self, _update: Option<GapsAt>) -> Result<Option<GapsAt>, Error> {
         Ok(None)
     }
 

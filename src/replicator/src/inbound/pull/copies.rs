@@ -14,6 +14,7 @@ use isthmus_support::words::count;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use storage_object::gaps::{Cause, Gap};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -22,6 +23,8 @@ const POLL: Duration = Duration::from_millis(100);
 const OBSTACLE_MAX: Duration = Duration::from_mins(1);
 /// How long the import may take to stop.
 const END_MAX: Duration = Duration::from_secs(10);
+/// How long the store may take to save the gap of a restore.
+const GAP_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The imports share their memory, so more buckets at a time would only add listings.
 const BUCKETS_AT_ONCE: usize = 4;
 
@@ -54,6 +57,38 @@ impl Site {
     /// Lists the external targets from which a restore has begun and is not complete.
     pub(super) fn unfinished_copies(&self) -> BTreeSet<String> {
         self.targets_where(|_, [begun, complete]| complete < begun)
+    }
+
+    /// Returns a gap for each copy of a bucket from which a restore has begun and is not complete.
+    pub(super) fn restore_gaps(&self) -> Vec<Gap> {
+        let set = self.links.applied();
+        let mut gaps = Vec::new();
+        if set.foreign.is_empty() {
+            return gaps;
+        }
+        for (rule, copy) in pull::copies(&set, &self.name) {
+            let [begun, complete] = restore_times(rule, |mark| self.comparer.refill.fetched_after(mark));
+            if complete < begun {
+                let buckets = BTreeSet::from([rule.bucket.clone()]);
+                gaps.push(Gap { cause: Cause::Restore, source: copy.peer.clone(), buckets, since: begun });
+            }
+        }
+        gaps
+    }
+
+    /// Waits briefly until the store has, or no longer has, the gap of a restore of the bucket that began at `since`.
+    async fn await_gap(&self, bucket: &str, since: u64, should_be_open: bool) {
+        let is_of_restore =
+            |gap: &Gap| gap.cause == Cause::Restore && gap.since == since && gap.buckets.contains(bucket);
+        let deadline = Instant::now() + GAP_WAIT_MAX;
+        self.comparer.refill.news.notify_one();
+        while Instant::now() < deadline {
+            let Ok(Some(saved)) = self.comparer.store.gaps(None).await else { return };
+            if saved.gaps.open.iter().any(is_of_restore) == should_be_open {
+                return;
+            }
+            sleep(POLL / 10).await;
+        }
     }
 
     /// Lists the external targets that have the only other copy of a bucket which has not been restored since `loss`.
@@ -130,12 +165,14 @@ impl CopyPull<'_> {
         let since = since.max(refill.fetched_after(&begun));
         refill.set_fetched(&begun, since).await;
         ensure!(refill.fetched_after(&begun) >= since, "cannot write to the journal; see: isthmus status");
+        site.await_gap(&rule.bucket, since, true).await;
         self.create_bucket(&rule.bucket, has_lock && rule.replicate.object_lock).await?;
 
         let running = site.copies.start(rule, copy);
         let result = self.import(&rule.bucket, &running.link).await;
         if result.is_ok() {
             refill.set_fetched(&complete, since).await;
+            site.await_gap(&rule.bucket, since, false).await;
         }
 
         // The next restore must get a link of its own. This one cleans up in the background.

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
+use storage_object::gaps::{Cause, Gap};
 use tokio::time::Instant;
 
 /// How often the resync checks whether there is something to fetch.
@@ -29,7 +30,7 @@ const NO_LOSS: u64 = 1;
 const BUCKETS_AT_ONCE: usize = 8;
 /// What a site that replaces a lost one reports that it is waiting for, until it has a peer.
 const NO_PEER: &str = "replication with a site that has the data; join one, or add the Peer and the rules of a cloud copy \
-                       and run `isthmus peer restore PEER`; if there is neither, restart this site without --new-store";
+                       and run `isthmus peer restore PEER`; if there is neither, run `isthmus failover confirm`";
 
 /// When and why each fetch last failed, by the fetch's name in the journal.
 type Failures = BTreeMap<String, (Instant, String)>;
@@ -85,6 +86,49 @@ impl Resync {
             }));
         }
         all
+    }
+
+    /// Returns the gaps of the resync, and those of unfinished restores from external targets.
+    pub fn gaps(&self) -> Vec<Gap> {
+        let mut gaps = self.fetcher.site.restore_gaps();
+        let Some(loss) = self.refill.open_loss() else { return gaps };
+        gaps.push(Gap::of_site(Cause::Lost, "", loss));
+        gaps.extend(self.unreachable_senders().iter().map(|peer| Gap::of_site(Cause::Lost, peer, loss)));
+        if self.has_sender() {
+            return gaps;
+        }
+
+        if self.has_no_source() {
+            gaps.push(Gap::of_site(Cause::NoSource, "", loss));
+        }
+        let sources = self.requests.unrestored_archives().into_iter().chain(self.needed_copies());
+        gaps.extend(sources.map(|peer| Gap::of_site(Cause::Restore, &peer, loss)));
+        gaps
+    }
+
+    /// Continues the restores from external targets that an earlier process began, if their gaps are among the `open` ones.
+    pub fn resume_restores(&self, open: &BTreeSet<Gap>) {
+        let site = &self.fetcher.site;
+        let mut unfinished = site.restore_gaps();
+        unfinished.retain(|gap| open.contains(gap));
+
+        // The journal does not say which of several copies the operator chose.
+        let peers = BTreeSet::from_iter(unfinished.iter().map(|gap| gap.source.clone()));
+        let Some(peer) = peers.first().filter(|_| peers.len() == 1) else { return };
+        let buckets = BTreeSet::from_iter(unfinished.iter().flat_map(|gap| gap.buckets.clone()));
+        let applied = site.links.applied();
+        let mut copies = isthmus_rule::pull::copies(&applied, &site.name);
+        let is_of_all = copies.all(|(rule, copy)| copy.peer != *peer || buckets.contains(&rule.bucket));
+
+        // A repeated command joins the request for all buckets, instead of competing with it.
+        let request = |bucket| Request { peer: peer.clone(), bucket, purpose: Purpose::Restore };
+        if is_of_all || self.refill.open_loss().is_some() {
+            self.requests.start(request(None));
+        } else {
+            for bucket in &buckets {
+                self.requests.start(request(Some(bucket.clone())));
+            }
+        }
     }
 
     /// Runs until the future is dropped.
@@ -236,15 +280,19 @@ impl Resync {
         }
     }
 
+    /// Whether this site replaces a lost one, and sends to no site or external target from which it could be restored.
+    fn has_no_source(&self) -> bool {
+        let site = &self.fetcher.site;
+        let has_destination = !site.members.select(|_, _| Some(())).is_empty() || !site.site_links().is_empty();
+        self.refill.declared_loss() == Some(DeclaredLoss::Site) && !has_destination && !site.has_copies()
+    }
+
     /// Describes what an operator must do before the resync can end, if no peer sends the data back by itself.
     fn missing_sources(&self) -> Vec<String> {
-        let site = &self.fetcher.site;
         if self.has_sender() {
             return Vec::new();
         }
-
-        let has_destination = !site.members.select(|_, _| Some(())).is_empty() || !site.site_links().is_empty();
-        if self.refill.declared_loss() == Some(DeclaredLoss::Site) && !has_destination && !site.has_copies() {
+        if self.has_no_source() {
             return vec![NO_PEER.into()];
         }
         self.check_archives()

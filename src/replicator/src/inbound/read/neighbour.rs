@@ -99,6 +99,10 @@ impl Neighbour for Neighbours {
     fn is_incomplete(&self) -> bool {
         self.is_unchecked() || self.sources().is_some_and(|sources| sources.is_incomplete())
     }
+
+    fn doubts_store(&self) -> bool {
+        self.is_incomplete()
+    }
 }
 
 /// Waits for a read, and gives up once the peer has answered no read at all for `silence_max`. On a slow link, a read can wait

@@ -133,6 +133,9 @@ impl Contact {
         {
             return Ok(());
         }
+        if !response.remembers || sender.refill.has_heard(&self.site) {
+            sender.refill.note_answer(&self.site);
+        }
         let now = sender.status.clock.now_millis();
         let mut reported = None;
         if let Some(mut progress) = response.progress {

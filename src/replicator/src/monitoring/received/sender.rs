@@ -55,6 +55,8 @@ pub(super) struct Response {
     pub offer: Offer,
     /// What the site remembers of the caller's store.
     pub mark: Option<String>,
+    /// Whether the site remembers a store of the caller, even if it does not send the mark.
+    pub remembers: bool,
     /// Whether two instances of the caller's site are calling.
     pub sees_duplicate: bool,
 }
@@ -96,8 +98,10 @@ impl Sender {
         }
         // An archive sends nothing, but a source without buckets has no link that would tell it of its loss.
         let has_copies = progress.is_some() || self.members.with(&caller.peer, |it, _| it.receives) == Some(true);
-        let mark = self.refill.remembered_mark(&caller.site).filter(|_| request.wants_mark && has_copies);
-        Response { progress, offer: *self.offer.lock(), mark, sees_duplicate }
+        let remembered = self.refill.remembered_mark(&caller.site);
+        let remembers = remembered.is_some();
+        let mark = remembered.filter(|_| request.wants_mark && has_copies);
+        Response { progress, offer: *self.offer.lock(), mark, remembers, sees_duplicate }
     }
 
     pub(super) async fn summary(&self) -> Summary {

@@ -30,4 +30,8 @@ pub trait Neighbour: Send + Sync + 'static {
     fn is_incomplete(&self) -> bool {
         false
     }
+    /// Like [`Self::is_incomplete`], but only if the answer cannot be out of date, because the replicator runs in this process.
+    fn doubts_store(&self) -> bool {
+        false
+    }
 }

@@ -63,7 +63,7 @@ impl InventoryWriter {
     /// # Errors
     /// [`Error::Unavailable`] if the configurations cannot be read. [`Error::Incomplete`] if an inventory would miss objects.
     pub async fn write_due(&self) -> Result<(), Error> {
-        if self.objects.reader.is_incomplete() {
+        if self.objects.reader.is_incomplete() || self.objects.completeness.has_gap(|_| true) {
             return Err(Error::Incomplete);
         }
         let (troubles, mut tried) = (&self.objects.problems.inventories, BTreeSet::new());

@@ -175,7 +175,7 @@ impl Authorizer {
             }
             let id = version_id(target.query.get("versionId").map(String::as_str))?;
             let found = match viewed.past.open(key, id).await {
-                Err(Error::NoSuchKey | Error::NoSuchVersion) if self.objects.reader.is_incomplete() => {
+                Err(Error::NoSuchKey | Error::NoSuchVersion) if self.objects.reader.may_lack("*") => {
                     Err(Error::Incomplete)
                 }
                 found => found,

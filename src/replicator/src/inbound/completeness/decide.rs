@@ -1,0 +1,209 @@
+//! Pure functions that derive a site's gaps from the evidence, and describe them to an operator.
+use std::collections::{BTreeMap, BTreeSet};
+use storage_object::gaps::{Cause, Gap, Gaps};
+
+/// What the replicator knows about the site's sources. Sites are named by their IDs.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Evidence {
+    pub now: u64,
+    /// The time of the data loss from which the site is resyncing.
+    pub loss: Option<u64>,
+    /// The gaps of the resync and of restores.
+    pub recoveries: Vec<Gap>,
+    /// Every peer, with the local buckets that it may hold.
+    pub peers: BTreeMap<String, BTreeSet<String>>,
+    /// The peers whose memory of this site's store has been checked, or that have none.
+    pub answered: BTreeSet<String>,
+    /// Until when this site has the writes of each peer.
+    pub received_until: BTreeMap<String, u64>,
+    /// The other members that the peers list, each with whether it is down. It is `None` while no peer has sent its list.
+    pub listed: Option<BTreeMap<String, bool>>,
+    /// Whether a peer is expected to send that list.
+    pub expects_list: bool,
+    /// Whether clients have used the site before it had a reason to wait.
+    pub is_in_use: bool,
+    /// Whether a replicator has recently called this site by its name, and refused its certificate.
+    pub is_called: bool,
+}
+
+/// Returns the gaps that follow from the saved ones and the evidence.
+pub(super) fn decide(saved: &Gaps, evidence: &Evidence) -> Gaps {
+    let mut next = Gaps { open: BTreeSet::new(), ..saved.clone() };
+    next.is_new &= !evidence.is_in_use;
+    next.accepts_loss = evidence.loss.is_some_and(|loss| loss <= saved.accepted_until);
+    next.open.extend(evidence.recoveries.iter().filter(|gap| gap.since > saved.accepted_until).cloned());
+
+    if next.is_new {
+        next.settled.extend(evidence.answered.iter().cloned());
+        let unheard = unheard(saved, &next.settled, evidence);
+        next.open.extend(unheard);
+
+        // Anybody can make such a call, so it counts only while it is repeated, and only at a site that knows no other.
+        if evidence.is_called && evidence.peers.is_empty() && next.settled.is_empty() {
+            next.open.insert(Gap::of_site(Cause::Called, "", 0));
+        }
+    }
+
+    let may_replace_a_site = next.is_new || evidence.loss.is_some();
+    next.open.extend(named(saved, may_replace_a_site, evidence));
+
+    // From here on, a peer that is added and does not answer is only a peer that is down.
+    let replicates = evidence.peers.values().any(|buckets| !buckets.is_empty());
+    let knows_group = evidence.listed.is_some() || !evidence.expects_list;
+    next.is_new &= !(replicates && knows_group && next.open.is_empty());
+    next
+}
+
+/// Returns a gap for each peer that may remember an earlier store of a new site.
+fn unheard(saved: &Gaps, settled: &BTreeSet<String>, evidence: &Evidence) -> Vec<Gap> {
+    let mut gaps = Vec::new();
+    for (site, buckets) in evidence.peers.iter().filter(|(site, _)| !settled.contains(*site)) {
+        // The peer that a site joins after it was called may hold any bucket, although no rule says so yet.
+        let for_all = Gap::of_site(Cause::Unheard, site, 0);
+        let was_called = saved.open.contains(&for_all) || saved.open.iter().any(|gap| gap.cause == Cause::Called);
+        if was_called {
+            gaps.push(for_all);
+        } else if !buckets.is_empty() {
+            gaps.push(Gap { buckets: buckets.clone(), ..for_all });
+        }
+    }
+    gaps
+}
+
+/// Returns a gap for each member of the group that was down when this site joined, until its writes have arrived.
+fn named(saved: &Gaps, may_replace_a_site: bool, evidence: &Evidence) -> Vec<Gap> {
+    let is_awaited = |gap: &&Gap| {
+        let is_listed = evidence.listed.as_ref().map(|listed| listed.contains_key(&gap.source));
+        let is_member = is_listed.unwrap_or(evidence.expects_list);
+        let has_sent_all = evidence.received_until.get(&gap.source).is_some_and(|until| *until >= gap.since);
+        gap.cause == Cause::Named && is_member && !has_sent_all
+    };
+    let mut gaps = Vec::from_iter(saved.open.iter().filter(is_awaited).cloned());
+
+    for (site, is_down) in evidence.listed.iter().flatten() {
+        let is_known = evidence.peers.contains_key(site) || saved.settled.contains(site);
+        if may_replace_a_site && *is_down && !is_known && gaps.iter().all(|gap| gap.source != *site) {
+            gaps.push(Gap::of_site(Cause::Named, site, evidence.now));
+        }
+    }
+    gaps
+}
+
+/// Closes all gaps, because an operator has said that their sources are gone.
+pub(super) fn confirm(saved: &Gaps) -> Gaps {
+    let mut next = Gaps { open: BTreeSet::new(), is_new: false, ..saved.clone() };
+    for gap in &saved.open {
+        if gap.brings_old_versions() {
+            next.accepted_until = next.accepted_until.max(gap.since);
+        } else if !gap.source.is_empty() {
+            next.settled.insert(gap.source.clone());
+        }
+        next.accepts_loss |= gap.cause == Cause::Lost;
+    }
+    next
+}
+
+/// Says what a gap waits for, and which command ends it. `peer` is the name by which commands know its source.
+pub(super) fn describe(gap: &Gap, peer: &str) -> String {
+    let confirm = "run `isthmus failover confirm`";
+    let remove = format!("if that site is permanently lost, run `isthmus peer remove {peer}`");
+    let what = match gap.cause {
+        Cause::Lost if peer.is_empty() => format!("the resync has not ended; to serve what has arrived, {confirm}"),
+        Cause::Lost => format!("the resync cannot end until {peer} returns; {remove}"),
+        Cause::NoSource => format!("this site replaces a lost one; join a site that has the data, or else {confirm}"),
+        Cause::Restore => format!(
+            "this site has not got back everything from its copy at {peer}; run `isthmus peer restore {peer}`, or if that \
+             copy is gone, {confirm}"
+        ),
+        Cause::Unheard => format!(
+            "this site started on empty drives, and {peer} has not said whether it holds earlier data; if it holds none \
+             or is lost, {confirm}"
+        ),
+        Cause::Named => format!("the writes of the member {peer} have not arrived; if that site is lost, {confirm}"),
+        Cause::Called => format!(
+            "this site is empty, and another site calls it as one that it knew; join that site, or if this one is new, \
+             {confirm}"
+        ),
+        Cause::Unchecked => "this site started on empty drives, and has not been checked for data loss".to_owned(),
+    };
+    format!("listings and missing keys get 503: {what}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn new_store() -> Gaps {
+        Gaps { is_new: true, open: BTreeSet::from([Gap::of_site(Cause::Unchecked, "", 0)]), ..Gaps::default() }
+    }
+
+    fn with_peer(buckets: &[&str]) -> Evidence {
+        let buckets = buckets.iter().copied().map(String::from).collect();
+        Evidence { now: 100, peers: BTreeMap::from([("ams".to_owned(), buckets)]), ..Evidence::default() }
+    }
+
+    fn answered(evidence: Evidence) -> Evidence {
+        Evidence { answered: BTreeSet::from(["ams".to_owned()]), ..evidence }
+    }
+
+    fn causes(gaps: &Gaps) -> Vec<Cause> {
+        gaps.open.iter().map(|gap| gap.cause).collect()
+    }
+
+    #[test]
+    fn a_single_site_and_a_site_with_data_wait_for_nobody() {
+        assert!(decide(&new_store(), &Evidence::default()).open.is_empty());
+        assert_eq!(decide(&Gaps::default(), &Evidence { is_called: true, ..with_peer(&["*"]) }), Gaps::default());
+        assert!(decide(&new_store(), &Evidence { is_in_use: true, ..with_peer(&["*"]) }).open.is_empty());
+    }
+
+    #[test]
+    fn a_new_site_waits_for_one_answer_of_each_peer_however_long_that_takes() {
+        let waiting = decide(&new_store(), &with_peer(&["logs"]));
+        assert_eq!(causes(&waiting), [Cause::Unheard]);
+        assert_eq!(decide(&waiting, &Evidence { now: u64::MAX, ..with_peer(&["logs"]) }), waiting);
+        assert!(decide(&waiting, &Evidence::default()).open.is_empty(), "the peer was removed");
+
+        for ended in [decide(&waiting, &answered(with_peer(&["logs"]))), confirm(&waiting)] {
+            assert!(decide(&ended, &with_peer(&["logs"])).open.is_empty(), "after a restart");
+        }
+    }
+
+    #[test]
+    fn a_call_counts_while_it_is_repeated_and_until_the_joined_peer_answers() {
+        let called = decide(&new_store(), &Evidence { is_called: true, ..Evidence::default() });
+        assert_eq!(causes(&called), [Cause::Called]);
+        assert!(decide(&called, &Evidence::default()).open.is_empty());
+
+        let joining = decide(&decide(&called, &with_peer(&[])), &with_peer(&[]));
+        assert_eq!(causes(&joining), [Cause::Unheard]);
+        assert!(decide(&joining, &answered(with_peer(&[]))).open.is_empty());
+    }
+
+    #[test]
+    fn a_member_that_is_down_is_awaited_until_its_writes_are_here_or_it_is_removed() {
+        let group = Evidence { expects_list: true, ..answered(with_peer(&["*"])) };
+        let listing = Evidence { listed: Some(BTreeMap::from([("waw".to_owned(), true)])), ..group.clone() };
+        let waiting = decide(&new_store(), &listing);
+        assert_eq!(causes(&waiting), [Cause::Named]);
+        assert_eq!(decide(&waiting, &group), waiting, "the inviter is down too");
+        assert!(decide(&waiting, &Evidence { listed: Some(BTreeMap::new()), ..group.clone() }).open.is_empty());
+
+        let received_until = BTreeMap::from([("waw".to_owned(), 100)]);
+        assert!(decide(&waiting, &Evidence { received_until, ..group }).open.is_empty());
+    }
+
+    #[test]
+    fn a_confirmation_accepts_one_loss_and_not_the_next() {
+        let lost = |at| Evidence {
+            loss: Some(at),
+            recoveries: vec![Gap::of_site(Cause::Lost, "", at)],
+            ..Evidence::default()
+        };
+        let accepted = decide(&confirm(&decide(&Gaps::default(), &lost(5))), &lost(5));
+        assert!(accepted.open.is_empty() && accepted.accepts_loss);
+
+        let again = decide(&accepted, &lost(6));
+        assert_eq!((causes(&again), again.accepts_loss), (vec![Cause::Lost], false));
+    }
+}
