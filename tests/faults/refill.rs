@@ -188,7 +188,8 @@ async fn a_peer_that_may_write_nothing_brings_nothing_back_until_it_may() {
         reasons(fra).await.get("DataLost").is_some_and(|why| why.contains("add the bucket to that Peer's inbound"))
     };
     until_within("the site says what to do", TIMEOUT, is_told).await;
-    assert_eq!(View::read(&fra.s3(), &Oracle::default(), "").await.versions(), 0);
+    let listing = fra.s3().client.list_object_versions().bucket(BUCKET).send().await;
+    assert_eq!(listing.expect_err("the listing would be empty").raw_response().unwrap().status().as_u16(), 503);
 
     rewrite(&peer, nothing_granted, &granted);
     until_within("the site is healthy again", TIMEOUT, async || reasons(fra).await.is_empty()).await;

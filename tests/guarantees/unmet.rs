@@ -29,6 +29,8 @@ async fn an_invalid_synchronous_rule_refuses_the_writes_under_its_prefix() {
     fra.spawn_all();
     until_refused(fra, false).await;
     assert_eq!(status(fra.orders().put("wal/refused", &body).send().await), 503);
+    // The peer never starts, so it cannot say that this site is new.
+    fra.until_succeeds("failover confirm").await;
     assert!(fra.orders().keys("wal/refused").await.is_empty());
     fra.orders().write_object("other", &body).await;
     assert_eq!(status(fra.s3.get_bucket_replication().bucket(BUCKET).send().await), 404);

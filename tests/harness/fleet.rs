@@ -90,6 +90,9 @@ impl Fleet {
         for site in &fleet.sites {
             site.ready().await;
         }
+        for site in &fleet.sites {
+            site.until_lacks_nothing().await;
+        }
         fleet
     }
 

@@ -124,6 +124,7 @@ impl Sites {
             for (_, peer) in pairs.iter().filter(|pair| pair.0 == site.name) {
                 site.until_member(peer, |member| member.is_in_sync()).await;
             }
+            site.until_lacks_nothing().await;
         }
     }
 

@@ -67,9 +67,17 @@ impl Site {
         wait::until(&format!("{bucket}/{key} exists at {}", self.name), async || self.has(bucket, key).await).await;
     }
 
-    /// Lists the first 1,000 keys of a bucket.
+    /// Lists the first 1,000 keys of a bucket. Like a patient client, it waits while the site may be incomplete.
     pub async fn keys(&self, bucket: &str) -> Vec<String> {
-        let page = self.s3.list_objects_v2().bucket(bucket).send().await.expect(bucket);
+        let deadline = std::time::Instant::now() + self.deadline;
+        let page = loop {
+            let listed = self.s3.list_objects_v2().bucket(bucket).send().await;
+            let message = listed.as_ref().err().and_then(|error| error.as_service_error()?.meta().message());
+            let may_be_incomplete = message.is_some_and(|text| text.contains("may be incomplete"));
+            if !may_be_incomplete || std::time::Instant::now() >= deadline {
+                break listed.expect(bucket);
+            }
+        };
         page.contents().iter().filter_map(|object| object.key.clone()).collect()
     }
 

@@ -161,6 +161,14 @@ impl Site {
         self.serving.send_replace(Some(http::without_retries(&client, timeouts)));
     }
 
+    /// Waits until a new site has heard its peers and has their data, so that it can answer without them.
+    pub async fn until_lacks_nothing(&self) {
+        self.until_status("the site has no gap", |report| {
+            report.findings().iter().all(|finding| finding.code != Code::MayBeIncomplete)
+        })
+        .await;
+    }
+
     /// Starts the processes that do not run, and waits until the site is [ready](Site::ready).
     pub async fn start(&self) {
         self.spawn_all();

@@ -106,4 +106,6 @@ async fn a_replacement_without_a_source_answers_once_an_operator_confirms_it() {
 
     said(root, "failover confirm -s fra", 0);
     assert_eq!(first_final_status(&fra, "photos").await.unwrap(), 404);
+    let probe = async || crate::harness::http::send(&fra.endpoint, "GET /_isthmus/health/write", "").await;
+    until("the health URL passes", async || probe().await.is_ok_and(|response| response.status == 200)).await;
 }

@@ -53,6 +53,30 @@ async fn wipe_and_recover(sites: &Sites) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn a_joining_site_lists_a_bucket_only_once_its_first_copy_has_arrived() {
+    const OBJECTS: usize = 20;
+    let sites = Sites::start(2).await;
+    let [fra, ams] = sites.first();
+    fra.create_bucket("data").await;
+    for number in 0..OBJECTS {
+        let noise = Vec::from_iter((0..4_000).flat_map(|_| storage_drive::entropy::id().into_bytes()));
+        fra.s3.put_object().bucket("data").key(number.to_string()).body(noise.into()).send().await.unwrap();
+    }
+    fra.run("peer set ams --bandwidth-limit 20KiB/s", 0).await;
+
+    fra.share(&["ams"], json!({}));
+    ams.share(&["fra"], json!({}));
+    ams.until("the bucket exists", async || ams.s3.head_bucket().bucket("data").send().await.is_ok()).await;
+    ams.until_degraded("the first copy of the buckets of fra has not arrived").await;
+    let listing = ams.s3.list_objects_v2().bucket("data").send().await.expect_err("the listing would be partial");
+    assert_eq!(listing.raw_response().unwrap().status().as_u16(), 503);
+
+    fra.run("peer set ams --bandwidth-limit none", 0).await;
+    assert_eq!(ams.keys("data").await.len(), OBJECTS);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_wiped_site_gets_back_its_buckets_settings_users_and_objects() {
     wipe_and_recover(&Sites::start(2).await).await;
 }

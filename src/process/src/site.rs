@@ -76,7 +76,7 @@ async fn serve(
     let open = Box::pin(StoreNode::open(&settings.store, clock.clone(), origin));
     let node = super::opening::with_probes(admin_listen, open).await;
     let node = node.context("cannot open the store").map_err(Configuration)?;
-    node.objects().completeness.expect_check();
+    node.objects().completeness.expect_check().await;
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Site)));
     super::apply_file(&node, file, settings.minio_compatibility).await;
     attach_services(&mut node, &settings.store).await.map_err(Configuration)?;

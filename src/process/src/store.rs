@@ -62,13 +62,20 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
     let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let marker = StartMarker::beside(file, &settings.origin);
-    settings.store.had_store = marker.exists() && !new_store;
+    let had_marker = marker.exists();
+    settings.store.had_store = had_marker && !new_store;
     let private_files = PrivateFiles::prepare(Some(&settings.store), None).with_secret(&settings.api.files.key);
     storage_drive::index::home::place_in(settings.index_dir.clone());
     let open = Box::pin(StoreNode::open_with(&settings.store, clock, Origin::new(&settings.origin), options));
     let node = super::opening::with_probes(settings.admin_listen, open).await;
     let node = node.context("cannot open the store").map_err(Configuration)?;
     marker.write(options);
+
+    // Only a new marker shows that empty drives are those of a new store. Otherwise the replicator must decide.
+    let may_replace_a_store = had_marker || !marker.exists();
+    if may_replace_a_store && !options.wait_for_replicator {
+        node.objects().completeness.expect_check().await;
+    }
     private_files.restrict();
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Store)));
     super::apply_file(&node, file, settings.minio_compatibility).await;

@@ -128,9 +128,9 @@ impl<'a> Probe<'a> {
         let covers = |gap: &Gap| bucket.is_none_or(|bucket| gap.covers(bucket));
         let is_recovering = objects.completeness.has_gap(|gap| covers(gap) && gap.brings_old_versions());
         let awaits_peer = objects.completeness.has_gap(|gap| covers(gap) && gap.cause != Cause::Unchecked);
+        let is_resyncing = objects.completeness.current() == Some(Completeness::Resyncing);
         Ok(match verdict.freshness {
-            _ if is_recovering => Some(Obstacle::Resyncing),
-            _ if objects.completeness.current() == Some(Completeness::Resyncing) => Some(Obstacle::Resyncing),
+            _ if is_recovering || is_resyncing && !objects.completeness.accepts_loss() => Some(Obstacle::Resyncing),
             Freshness::Resyncing => Some(Obstacle::Resyncing),
             _ if awaits_peer => Some(Obstacle::CatchingUp),
             _ if objects.completeness.has_gap(covers) => Some(Obstacle::Starting),

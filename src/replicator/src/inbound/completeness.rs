@@ -122,7 +122,12 @@ impl CompletenessCheck {
 
     /// Returns a condition for each gap, and for each unfinished recovery from a peer that no gap names.
     pub fn conditions(&self) -> Vec<Condition> {
-        let open = self.open.lock().clone();
+        let mut open = self.open.lock().clone();
+        if open.iter().any(Gap::brings_old_versions) {
+            // A command that waits for a recovery returns a moment before the store has closed its gap.
+            let running = self.resync.gaps();
+            open.retain(|gap| !gap.brings_old_versions() || running.contains(gap));
+        }
         let has_named_source = open.iter().any(|gap| gap.cause != Cause::Lost || !gap.source.is_empty());
         let mut all = Vec::new();
         for gap in &open {
@@ -132,7 +137,9 @@ impl CompletenessCheck {
             }
             let peer = self.peer_name(&gap.source);
             let resource = if peer.is_empty() { format!("Site/{}", self.site.name) } else { format!("Peer/{peer}") };
-            let condition = Condition::new(&resource, Code::MayBeIncomplete, decide::describe(gap, &peer));
+            let is_recovery = gap.brings_old_versions() && !peer.is_empty();
+            let code = if is_recovery { Code::NotRecovered } else { Code::MayBeIncomplete };
+            let condition = Condition::new(&resource, code, decide::describe(gap, &peer));
             if !all.contains(&condition) {
                 all.push(condition);
             }
@@ -172,7 +179,7 @@ impl CompletenessCheck {
         let is_unchecked = matches!(reported, Some((Completeness::Unchecked, _)));
         self.is_awaited.store(is_unchecked, Ordering::Relaxed);
         let saved = self.saved_gaps().await?;
-        *self.open.lock() = saved.as_ref().map(|it| it.gaps.open.clone()).unwrap_or_default();
+        self.remember(saved.as_ref());
 
         let state = reported.as_ref().map(|(state, _)| *state);
         let has_state_changed = state.is_some_and(|state| state != self.known_state());
@@ -228,8 +235,14 @@ impl CompletenessCheck {
 
     async fn save(&self, gaps: Gaps, end: Vec<u8>) -> Result<(), store::Error> {
         let saved = self.store.gaps(Some(GapsAt { gaps, end })).await?;
-        *self.open.lock() = saved.map(|it| it.gaps.open).unwrap_or_default();
+        self.remember(saved.as_ref());
         Ok(())
+    }
+
+    fn remember(&self, saved: Option<&GapsAt>) {
+        let gaps = saved.map(|it| it.gaps.clone()).unwrap_or_default();
+        self.refill.note_gaps(&gaps);
+        *self.open.lock() = gaps.open;
     }
 
     fn known_state(&self) -> Completeness {

@@ -7,6 +7,7 @@
 mod catch_up;
 mod contact;
 pub(crate) mod figures;
+mod first_copy;
 pub(crate) mod lifecycle;
 mod progress;
 pub(crate) mod sender;
@@ -210,7 +211,7 @@ impl Receipts {
 
     /// Returns why the site's write health URL fails, apart from its role.
     pub(crate) fn write_obstacle(&self) -> Option<GroupState> {
-        let is_resyncing = self.figures.past_loss().is_none();
+        let is_resyncing = self.sender.refill.refuses_clients();
         let last = *self.obstacle.lock();
         match last {
             Some((Obstacle::Unavailable, _)) => Some(GroupState::ReadOnly),
@@ -262,6 +263,7 @@ impl Receipts {
         self.sender.refill.wait_for_startup_check().await;
         let worker = Worker::start("catch-up-check");
         let mut since = None;
+        let mut rules = self.sender.status.rules.clone();
         loop {
             let warning = "Cannot tell the store whether the site has caught up; will retry.";
             let offer = worker.try_pass(warning, Box::pin(self.pass(&mut since))).await;
@@ -270,7 +272,12 @@ impl Receipts {
                 *self.instance.run.lock() = None;
             }
             *self.sender.offer.lock() = offer.unwrap_or_default();
-            _ = timeout(INTERVAL, self.answered.notified()).await;
+
+            // The clients of a new site wait for the first answer of a peer that is added.
+            tokio::select! {
+                _ = timeout(INTERVAL, self.answered.notified()) => {}
+                Ok(()) = rules.changed(), if self.sender.refill.is_new() => {}
+            }
         }
     }
 
@@ -327,7 +334,7 @@ impl Receipts {
         let (sources, is_awaiting) = self.sources().await;
         let mut verdict = found;
         verdict.freshness = match found.freshness {
-            _ if self.figures.past_loss().is_none() => Freshness::Resyncing,
+            _ if self.sender.refill.refuses_clients() => Freshness::Resyncing,
             Freshness::Current if !catch_up::gives_up_clients(&sources) => Freshness::Current,
             _ if is_awaiting || catch_up::keeps_waiting(&sources, is_patient) => Freshness::CatchingUp,
             _ => Freshness::Current,

@@ -90,8 +90,14 @@ struct Memory {
     heard: BTreeSet<String>,
     /// The site IDs of those peers, and of the ones that have no mark.
     answered: BTreeSet<String>,
-    /// When a client last called this site by its name, and refused its certificate.
-    called_at: Option<Instant>,
+    /// Whether a client has called this site by its name, and refused its certificate.
+    was_called: bool,
+    /// What each peer last said of the buckets whose first copy is due, by site ID.
+    uncopied: BTreeMap<String, Option<BTreeSet<String>>>,
+    /// Whether the store's gaps say that it started empty, and may still lack what its peers hold.
+    is_new: bool,
+    /// The same for an operator's acceptance of the loss from which the site is resyncing.
+    accepts_loss: bool,
     /// For each link, the latest data losses after which it has compared all keys.
     compared: BTreeMap<String, Losses>,
     /// For each link, the latest data loss after which this site's own versions were fetched from its peer.

@@ -77,16 +77,21 @@ impl CompletenessState {
     }
 
     /// Whether an operator has let the site serve clients although its resync has not ended.
-    pub(crate) fn accepts_loss(&self) -> bool {
+    pub fn accepts_loss(&self) -> bool {
         self.gaps.lock().accepts_loss
     }
 
-    /// Opens a gap if the drives were empty, which lasts until the replicator in this process has checked the store.
-    pub fn expect_check(&self) {
-        if self.was_empty.load(Ordering::Relaxed) {
-            let open = [Gap::of_site(Cause::Unchecked, "", 0)].into();
-            self.publish_gaps(Gaps { open, is_new: true, ..Gaps::default() });
+    /// Opens a gap if the drives were empty, which lasts until a replicator has checked the store.
+    pub async fn expect_check(&self) {
+        let _saving = self.is_loaded.lock().await;
+        let Some(state) = self.current().filter(|_| self.was_empty.load(Ordering::Relaxed)) else { return };
+        let gaps = Gaps { open: [Gap::of_site(Cause::Unchecked, "", 0)].into(), is_new: true, ..Gaps::default() };
+
+        // After a restart, the drives no longer look empty.
+        if let Err(error) = self.save_completeness(state, &gaps).await {
+            tracing::warn!(%error, "Cannot save that the store started on empty drives.");
         }
+        self.publish_gaps(gaps);
     }
 
     /// Saves `update`, unless it concerns drives that have been replaced since. Returns the gaps afterwards, or `None` if the
@@ -235,6 +240,19 @@ mod tests {
         assert_eq!(store.completeness.current(), Some(Complete));
         store.completeness.set_completeness(Resyncing, &store.feed.end()).await.unwrap();
         assert_eq!(after_restart(&store).await, Some(Resyncing));
+    }
+
+    #[tokio::test]
+    async fn a_restart_does_not_replace_the_expected_check() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = empty_store(&dir, "new");
+        store.completeness.trust_empty_drives();
+        store.completeness.track_completeness().await.unwrap();
+        store.completeness.expect_check().await;
+
+        let restarted = Objects::new(store.sets.drives(), 0, Arc::new(SystemClock), Origin::new("fra"));
+        restarted.completeness.track_completeness().await.unwrap();
+        assert!(restarted.reader.may_lack("logs"));
     }
 
     #[tokio::test]

@@ -14,6 +14,8 @@ pub(super) struct Evidence {
     pub peers: BTreeMap<String, BTreeSet<String>>,
     /// The peers whose memory of this site's store has been checked, or that have none.
     pub answered: BTreeSet<String>,
+    /// The members that may send buckets here, each with those of which a first copy is due, if it has said so.
+    pub senders: BTreeMap<String, Option<BTreeSet<String>>>,
     /// Until when this site has the writes of each peer.
     pub received_until: BTreeMap<String, u64>,
     /// The other members that the peers list, each with whether it is down. It is `None` while no peer has sent its list.
@@ -22,7 +24,7 @@ pub(super) struct Evidence {
     pub expects_list: bool,
     /// Whether clients have used the site before it had a reason to wait.
     pub is_in_use: bool,
-    /// Whether a replicator has recently called this site by its name, and refused its certificate.
+    /// Whether a replicator has called this site by its name, and refused its certificate.
     pub is_called: bool,
 }
 
@@ -38,8 +40,13 @@ pub(super) fn decide(saved: &Gaps, evidence: &Evidence) -> Gaps {
         let unheard = unheard(saved, &next.settled, evidence);
         next.open.extend(unheard);
 
-        // Anybody can make such a call, so it counts only while it is repeated, and only at a site that knows no other.
-        if evidence.is_called && evidence.peers.is_empty() && next.settled.is_empty() {
+        next.open.extend(first_copies(saved, evidence));
+        let announcing = evidence.senders.iter().filter(|(_, due)| due.is_some());
+        next.announced.extend(announcing.map(|(site, _)| site.clone()));
+
+        // Anybody can make such a call, so it counts only at a site that has never had an object or a peer.
+        let was_called = evidence.is_called || saved.open.iter().any(|gap| gap.cause == Cause::Called);
+        if was_called && evidence.peers.is_empty() && next.settled.is_empty() {
             next.open.insert(Gap::of_site(Cause::Called, "", 0));
         }
     }
@@ -50,7 +57,8 @@ pub(super) fn decide(saved: &Gaps, evidence: &Evidence) -> Gaps {
     // From here on, a peer that is added and does not answer is only a peer that is down.
     let replicates = evidence.peers.values().any(|buckets| !buckets.is_empty());
     let knows_group = evidence.listed.is_some() || !evidence.expects_list;
-    next.is_new &= !(replicates && knows_group && next.open.is_empty());
+    let knows_copies = evidence.senders.keys().all(|site| next.announced.contains(site));
+    next.is_new &= !(replicates && knows_group && knows_copies && next.open.is_empty());
     next
 }
 
@@ -65,6 +73,28 @@ fn unheard(saved: &Gaps, settled: &BTreeSet<String>, evidence: &Evidence) -> Vec
             gaps.push(for_all);
         } else if !buckets.is_empty() {
             gaps.push(Gap { buckets: buckets.clone(), ..for_all });
+        }
+    }
+    gaps
+}
+
+/// Returns a gap for each member that has not sent all that its buckets held when this site joined. Such a gap only shrinks, so
+/// a bucket that is created later, or a link that restarts, keeps no client waiting.
+fn first_copies(saved: &Gaps, evidence: &Evidence) -> Vec<Gap> {
+    let mut gaps = Vec::new();
+    for (site, due) in &evidence.senders {
+        let open = saved.open.iter().find(|gap| gap.cause == Cause::FirstCopy && gap.source == *site);
+
+        // A resync has a gap of its own.
+        let may_open = !saved.announced.contains(site) && evidence.loss.is_none();
+        let buckets: BTreeSet<String> = match (open, due) {
+            (None, Some(due)) if may_open => due.clone(),
+            (None, _) => continue,
+            (Some(open), Some(due)) if !due.contains("*") => due.iter().filter(|it| open.covers(it)).cloned().collect(),
+            (Some(open), _) => open.buckets.clone(),
+        };
+        if !buckets.is_empty() {
+            gaps.push(Gap { buckets, ..Gap::of_site(Cause::FirstCopy, site, 0) });
         }
     }
     gaps
@@ -120,6 +150,9 @@ pub(super) fn describe(gap: &Gap, peer: &str) -> String {
              or is lost, {confirm}"
         ),
         Cause::Named => format!("the writes of the member {peer} have not arrived; if that site is lost, {confirm}"),
+        Cause::FirstCopy => {
+            format!("the first copy of the buckets of {peer} has not arrived; if that site is lost, {confirm}")
+        }
         Cause::Called => format!(
             "this site is empty, and another site calls it as one that it knew; join that site, or if this one is new, \
              {confirm}"
@@ -170,14 +203,37 @@ mod tests {
     }
 
     #[test]
-    fn a_call_counts_while_it_is_repeated_and_until_the_joined_peer_answers() {
+    fn a_call_counts_until_the_joined_peer_answers_or_an_operator_confirms() {
         let called = decide(&new_store(), &Evidence { is_called: true, ..Evidence::default() });
         assert_eq!(causes(&called), [Cause::Called]);
-        assert!(decide(&called, &Evidence::default()).open.is_empty());
+        assert_eq!(decide(&called, &Evidence { now: u64::MAX, ..Evidence::default() }), called, "after a restart");
+        assert!(decide(&confirm(&called), &Evidence { is_called: true, ..Evidence::default() }).open.is_empty());
 
         let joining = decide(&decide(&called, &with_peer(&[])), &with_peer(&[]));
         assert_eq!(causes(&joining), [Cause::Unheard]);
         assert!(decide(&joining, &answered(with_peer(&[]))).open.is_empty());
+    }
+
+    #[test]
+    fn a_joining_site_waits_for_the_first_copy_of_each_bucket_and_for_no_later_one() {
+        let saying = |due: Option<&[&str]>| {
+            let due = due.map(|due| BTreeSet::from_iter(due.iter().copied().map(String::from)));
+            Evidence { senders: BTreeMap::from([("ams".to_owned(), due)]), ..answered(with_peer(&["*"])) }
+        };
+        let lacks = |gaps: &Gaps| ["a", "b", "c"].map(|bucket| gaps.open.iter().any(|gap| gap.covers(bucket)));
+
+        let without_consent = decide(&new_store(), &saying(None));
+        assert!(without_consent.is_new && without_consent.open.is_empty());
+
+        let waiting = decide(&without_consent, &saying(Some(&["a", "b"])));
+        assert_eq!(lacks(&waiting), [true, true, false]);
+        assert_eq!(decide(&waiting, &saying(None)), waiting, "after a restart");
+        assert_eq!(decide(&waiting, &saying(Some(&["*"]))), waiting);
+        assert_eq!(lacks(&decide(&waiting, &saying(Some(&["b", "c"])))), [false, true, false]);
+
+        for ended in [decide(&waiting, &saying(Some(&[]))), confirm(&waiting)] {
+            assert!(decide(&ended, &saying(Some(&["a"]))).open.is_empty());
+        }
     }
 
     #[test]

@@ -4,12 +4,11 @@ use crate::inbound::pull::{Resync, Site};
 use crate::monitoring::received::Receipts;
 use isthmus_backend::{Error, ProvisionRequest};
 use isthmus_drill::is_canary;
+use isthmus_rule::Resources;
+use isthmus_rule::site_replication::{self, Member};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use storage_object::gaps::{Cause, Gaps};
 
-/// How long an unauthenticated call counts. A replicator that cannot connect tries again much sooner.
-const CALL_COUNTS_FOR: Duration = Duration::from_mins(10);
 /// A site with more buckets counts as in use, so that they are not all listed every second.
 const EMPTY_BUCKETS_MAX: usize = 64;
 
@@ -25,38 +24,48 @@ pub(super) async fn collect(
     // An answer is recorded after the loss that it reveals, so it must be read first.
     let refill = &site.comparer.refill;
     let mut answered = refill.answered();
-    let peers = if saved.is_new || refill.open_loss().is_some() { peers(site) } else { BTreeMap::new() };
-    answered.retain(|it| peers.contains_key(it));
+    let uncopied = refill.uncopied();
+
+    // The members come from the resources, because the service that shares buckets learns of them later.
+    let set = site.rules.borrow();
+    let may_wait = saved.is_new || refill.open_loss().is_some() || !saved.open.is_empty();
+    let members = if may_wait { site_replication::members_and_class_peers(&set, &site.name) } else { Vec::new() };
+    let peers = if may_wait { peers(&set, &site.name, &members) } else { BTreeMap::new() };
+    let sending = members.iter().filter(|member| member.receives).filter_map(|member| set.peers.get(&member.peer));
+    let senders =
+        BTreeMap::from_iter(sending.map(|peer| (peer.site_id.clone(), uncopied.get(&peer.site_id).cloned().flatten())));
+    drop(set);
+
+    // The gap of a first copy must open before the gap of an unheard member closes.
+    answered.retain(|it| peers.contains_key(it) && (uncopied.contains_key(it) || !senders.contains_key(it)));
 
     let named = saved.open.iter().filter(|gap| gap.cause == Cause::Named);
     let received_until = named.filter_map(|gap| Some((gap.source.clone(), received.until(&gap.source, |_| true)?)));
-    let was_called = saved.open.iter().any(|gap| gap.cause == Cause::Called);
     Ok(Evidence {
         now: site.comparer.clock.now_millis(),
         loss: refill.open_loss(),
         recoveries: resync.gaps(),
         peers,
         answered,
+        senders,
         received_until: received_until.collect(),
         listed: site.members.listed_by_peers.borrow().clone(),
-        expects_list: !site.members.select(|member, _| member.introductions.then_some(())).is_empty(),
+        expects_list: members.iter().any(|member| member.introductions),
         is_in_use,
-        is_called: refill.was_called_within(CALL_COUNTS_FOR, was_called),
+        is_called: refill.was_called(),
     })
 }
 
 /// Returns the site ID of each peer, with the local buckets that it may hold.
-fn peers(site: &Site) -> BTreeMap<String, BTreeSet<String>> {
-    let members = site.members.select(|member, _| Some(member.peer.clone()));
-    let set = site.rules.borrow();
+fn peers(set: &Resources, site: &str, members: &[Member]) -> BTreeMap<String, BTreeSet<String>> {
     let mut all = BTreeMap::new();
     for peer in set.peers.values() {
         let mut buckets = BTreeSet::new();
-        if members.contains(&peer.name) {
+        if members.iter().any(|member| member.peer == peer.name) {
             buckets.insert("*".to_owned());
         } else {
             buckets.extend(peer.inbound.iter().map(|grant| grant.bucket.clone()));
-            let links = set.links_of(&site.name).filter(|(_, to)| to.peer == peer.name);
+            let links = set.links_of(site).filter(|(_, to)| to.peer == peer.name);
             buckets.extend(links.map(|(rule, _)| rule.bucket.clone()));
             buckets.retain(|bucket| !is_canary(bucket));
         }

@@ -9,16 +9,18 @@ use super::{Receipts, TOPIC};
 use isthmus_backend::Cursor;
 use isthmus_peer::channel::CallError;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SKEW_MAX_MILLIS;
 use storage_core::worker::Worker;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The pause between two requests, and the one while clients may be waiting for the answer.
 const INTERVAL: Duration = Duration::from_secs(1);
 const SHORT_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause of a new site after a peer has connected, because its clients wait for the first answer.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A peer that has not answered for this long counts as down.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -89,6 +91,9 @@ impl Contact {
                 Ok(()) => answered_at = Instant::now(),
                 Err(error) => self.note_failure(error, answered_at.elapsed()),
             }
+            if matches!(asked, Err(CallError::Unsupported)) {
+                receipts.sender.refill.note_uncopied(&self.site, Some(BTreeSet::new()));
+            }
             let figure = receipts.figures.get(&self.site).filter(|new| is_worth_saving(&saved, new, asked.is_ok()));
             let save = async {
                 if let Some(figure) = figure {
@@ -102,7 +107,13 @@ impl Contact {
             if is_urgent {
                 receipts.answered.notify_one();
             }
-            sleep(if is_urgent { SHORT_INTERVAL } else { INTERVAL }).await;
+            let is_new = receipts.sender.refill.is_new();
+            if is_new && matches!(asked, Err(CallError::Unreachable(_))) {
+                _ = timeout(SHORT_INTERVAL, receipts.channel.connected(&self.peer)).await;
+                sleep(PAUSE_MIN).await;
+            } else {
+                sleep(if is_urgent || is_new { SHORT_INTERVAL } else { INTERVAL }).await;
+            }
         }
     }
 
@@ -125,9 +136,15 @@ impl Contact {
         let wants_mark = !sender.refill.has_heard(&self.site);
         let instance = *receipts.instance.run.lock();
         let process = Some(receipts.instance.process);
-        let request = Request { wants_mark, digest: exchanged.digest, mark: None, instance, process };
+        let wants_uncopied = sender.refill.wants_uncopied(&self.site);
+        let request = Request { wants_mark, wants_uncopied, digest: exchanged.digest, mark: None, instance, process };
         let response: Response = channel.call(&self.peer, TOPIC, &request, PEER_TIMEOUT).await?;
         self.heard.lock().sees_duplicate = response.sees_duplicate;
+        if wants_uncopied {
+            // A peer that sends without naming any bucket has only rules, or has release 0.4.0.
+            let uncopied = response.uncopied.clone().or_else(|| response.progress.is_some().then(BTreeSet::new));
+            sender.refill.note_uncopied(&self.site, uncopied);
+        }
         if let Some(mark) = &response.mark
             && !sender.refill.check_remembered(&self.site, mark).await
         {

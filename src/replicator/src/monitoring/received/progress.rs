@@ -8,6 +8,7 @@ use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_report::{Code, LinkReport, LinkState, ReasonCode};
 use isthmus_rule::Rule;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// A change that is committed during a measurement can be dated this much after its beginning.
@@ -24,6 +25,9 @@ pub(super) struct Progress {
     pub table: Table,
     /// Identifies the buckets of `table`, which a caller that has them does not get again.
     pub digest: u64,
+    /// The buckets whose link has not sent all that they held when it began.
+    #[serde(skip)]
+    pub uncopied: BTreeSet<String>,
 }
 
 impl Progress {
@@ -31,7 +35,7 @@ impl Progress {
     pub fn complete(now: u64) -> Self {
         let flow = Flow { now, until: Some(now), versions: Some(0), ..Flow::default() };
         let table = Table { usual: Some(now), listed_at: Some(now), ..Table::default() };
-        Progress { until: Some(now), limited_by: None, flow, table, digest: 0 }
+        Progress { until: Some(now), limited_by: None, flow, table, ..Progress::default() }
     }
 
     fn is_notable(&self, until: Option<u64>) -> bool {
@@ -79,6 +83,9 @@ impl Progress {
         let entry = self.table.buckets.entry(to.into()).or_insert(Entry { state, is_staged, ..Entry::default() });
         (entry.only, entry.state, entry.is_staged) = (only, entry.state.max(state), entry.is_staged && is_staged);
         self.limit_bucket(to, certain.min(reported), cause(link, certain, reported));
+        if link.existing_versions != Some(0) {
+            self.uncopied.insert(to.into());
+        }
         let flow = &mut self.flow;
         flow.links += 1;
         // In commit order, everything waits behind a version that waits for an operator, unless that was skipped.
@@ -99,6 +106,7 @@ impl Progress {
     /// Adds a bucket whose link has yet to start.
     pub fn add_pending(&mut self, bucket: &str) {
         self.limit_bucket(bucket, None, Cause::Pending);
+        self.uncopied.insert(bucket.into());
         self.flow.until = None;
     }
 

@@ -15,7 +15,7 @@ use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_rule::site_replication::Member;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::shared_buckets::BucketState;
@@ -37,6 +37,7 @@ pub(super) type Summary = Arc<BTreeMap<String, Progress>>;
 #[serde(default)]
 pub(super) struct Request {
     pub wants_mark: bool,
+    pub wants_uncopied: bool,
     /// The digest of the buckets that the caller already has.
     pub digest: Option<u64>,
     /// The loss, time and end of a new high-water mark of the caller's store. Such a request asks for nothing.
@@ -57,6 +58,8 @@ pub(super) struct Response {
     pub mark: Option<String>,
     /// Whether the site remembers a store of the caller, even if it does not send the mark.
     pub remembers: bool,
+    /// The buckets of which the caller has no first copy yet, or `*`. It is `None` unless the caller is a member and has asked.
+    pub uncopied: Option<BTreeSet<String>>,
     /// Whether two instances of the caller's site are calling.
     pub sees_duplicate: bool,
 }
@@ -101,7 +104,12 @@ impl Sender {
         let remembered = self.refill.remembered_mark(&caller.site);
         let remembers = remembered.is_some();
         let mark = remembered.filter(|_| request.wants_mark && has_copies);
-        Response { progress, offer: *self.offer.lock(), mark, remembers, sees_duplicate }
+        let uncopied = if request.wants_uncopied {
+            Box::pin(super::first_copy::uncopied(self, &caller.peer, progress.as_ref())).await
+        } else {
+            None
+        };
+        Response { progress, offer: *self.offer.lock(), mark, remembers, uncopied, sees_duplicate }
     }
 
     pub(super) async fn summary(&self) -> Summary {

@@ -19,6 +19,8 @@ pub enum Cause {
     Unheard,
     /// The group has a member with this site ID, whose writes have not arrived.
     Named,
+    /// The site has joined empty, and the member with this site ID has not sent all that the buckets already held.
+    FirstCopy,
     /// The site is empty and has no peers, but a replicator calls it by its name and expects another certificate.
     Called,
     /// The site started empty, and its replicator has not looked at the resources yet.
@@ -63,6 +65,8 @@ pub struct Gaps {
     pub is_new: bool,
     /// The IDs of the sites that have answered, or that an operator has given up.
     pub settled: BTreeSet<String>,
+    /// The IDs of the members that have said of which buckets a first copy is due.
+    pub announced: BTreeSet<String>,
     /// An operator has accepted the losses and the unfinished restores up to this time, in Unix milliseconds.
     pub accepted_until: u64,
     /// Whether that includes the loss from which the site is resyncing.
@@ -85,12 +89,13 @@ mod tests {
     fn the_golden_gaps_are_read_and_written() {
         let golden = concat!(
             r#"{"open":[{"cause":"no_source","source":"","buckets":["*"],"since":7}],"is_new":true,"#,
-            r#""settled":["ams"],"accepted_until":3,"accepts_loss":false}"#
+            r#""settled":["ams"],"announced":["waw"],"accepted_until":3,"accepts_loss":false}"#
         );
         let gaps = Gaps {
             open: BTreeSet::from([Gap::of_site(Cause::NoSource, "", 7)]),
             is_new: true,
             settled: BTreeSet::from(["ams".to_owned()]),
+            announced: BTreeSet::from(["waw".to_owned()]),
             accepted_until: 3,
             accepts_loss: false,
         };
