@@ -1,7 +1,7 @@
 //! What clients read after a forced failover: all that any survivor had, and none of the lost site's late writes.
 use super::{BUCKET, once, pair, until_group, until_role};
 use crate::harness::mesh::Sites;
-use crate::harness::{Layout, Site};
+use crate::harness::{Layout, Site, socket};
 use crate::{harness, wait};
 use anyhow::Result;
 use aws_sdk_s3::types::{BucketVersioningStatus, ObjectLockLegalHoldStatus, VersioningConfiguration};
@@ -369,4 +369,76 @@ async fn a_forwarded_commit_does_not_overtake_its_data() {
         .await;
     ams.kill().await;
     assert_eq!(fra.keys(BUCKET).await, ["commit", "data"]);
+}
+
+/// Kills `fra` after it has deleted two objects that `ams` still has.
+async fn crash_with_unsent_deletes(sites: &Sites) {
+    let [fra, ams] = sites.first();
+    fra.create_bucket(BUCKET).await;
+    let purged = fra.put(BUCKET, "purged").await;
+    for key in ["deleted", "rewritten"] {
+        write(fra, key, "old").await;
+    }
+    until_contents(ams, "deleted=old purged=purged rewritten=old").await;
+    wait::eventually(async || {
+        let status: Json = socket::get(&ams.socket(), "/sites").await?;
+        let bucket = &status["received"]["peers"][0]["buckets"][0];
+        anyhow::ensure!(bucket["until"].is_u64(), "ams has {bucket}");
+        Ok(())
+    })
+    .await;
+
+    cut(sites, fra, ams).await;
+    for (key, id) in [("deleted", None), ("purged", purged), ("rewritten", None)] {
+        fra.s3.delete_object().bucket(BUCKET).key(key).set_version_id(id).send().await.unwrap();
+    }
+    write(fra, "rewritten", "new").await;
+    fra.kill().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn unsent_deletes_wait_for_a_decision_if_the_clients_have_moved_without_a_failover() {
+    let sites = with_windows(2).await;
+    let [fra, ams] = sites.first();
+    crash_with_unsent_deletes(&sites).await;
+    write(ams, "manifest", "new").await;
+
+    sites.heal();
+    fra.start().await;
+    for site in [fra, ams] {
+        until_contents(site, "deleted=old manifest=new purged=purged rewritten=new").await;
+    }
+    for site in [fra, ams] {
+        until_group(site, |group| group["late_writes"]["pending"] == 2 && group["late_writes"]["is_counted"] == true)
+            .await;
+        assert_eq!(listed(site).await, ["deleted=false", "purged=false"]);
+    }
+
+    fra.run("failover late-writes --accept orders/deleted", 0).await;
+    until_pending(ams, 1).await;
+    ams.run("failover late-writes --dismiss orders --yes", 0).await;
+    for site in [fra, ams] {
+        until_contents(site, "manifest=new purged=purged rewritten=new").await;
+        wait::eventually(async || {
+            let groups: Vec<Json> = socket::get(&site.socket(), "/failover").await?;
+            anyhow::ensure!(groups.is_empty(), "{} still reports {groups:?}", site.name);
+            Ok(())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn unsent_deletes_replicate_if_nobody_has_written_elsewhere() {
+    let sites = with_windows(2).await;
+    let [fra, ams] = sites.first();
+    crash_with_unsent_deletes(&sites).await;
+
+    sites.heal();
+    fra.start().await;
+    for site in [ams, fra] {
+        until_contents(site, "rewritten=new").await;
+    }
 }

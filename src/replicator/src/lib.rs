@@ -210,7 +210,14 @@ impl Replicator {
         let groups = Arc::new(operations::failover::Groups::new(&status, refill.clone(), received.clone()));
         outages.is_loading.store(groups.is_needed(), Ordering::SeqCst);
         let votes = with_clones!(operations::failover::Votes::new(groups, elsewhere, status, members));
-        let failover = operations::failover::Failover::new(votes, &channel, coordination.clone(), received.clone());
+        let failover = operations::failover::Failover::new(
+            votes,
+            &channel,
+            coordination.clone(),
+            received.clone(),
+            site_id.clone(),
+            journal.clone(),
+        );
         let receive = Arc::new(SiteReceiver {
             site_id: site_id.clone(),
             rules: rules.clone(),
@@ -222,6 +229,7 @@ impl Replicator {
             drills: drills.clone(),
             refill: refill.clone(),
             outages: outages.clone(),
+            unsent: failover.late.unsent.clone(),
             channel: channel.clone(),
             members: members.clone(),
             figures: received.figures.clone(),
@@ -399,6 +407,7 @@ impl Replicator {
         self.tasks.spawn(watch_health);
         let backed_up = self.suspensions.clone();
         self.tasks.spawn(async move { backed_up.keep_backup().await });
+        let dial = self.failover.late.unsent.announcing(self.dial.clone());
         let mut documents = AcceptedDocuments::default();
         let planner = Worker::start("link-planner");
         let Replicator { shared, suspensions, jobs, refill, health, replan, .. } = self;
@@ -444,7 +453,7 @@ impl Replicator {
             });
             self.coordination.apply(&set, unmet);
             let apply = async {
-                self.connections.apply(&set, &self.dial).await;
+                self.connections.apply(&set, &dial).await;
                 self.links.apply(set, &successors, &self.connections).await;
                 self.coordination.refresh();
                 self.links.may_start.send_replace(has_all_suspensions && knows_deletes);
@@ -597,7 +606,7 @@ impl Replicator {
             &monitoring::transport::reports(&self.connections, &self.links, &report.links),
             &self.members.report(),
             |gauges| {
-                service_gauges::failover(gauges, &self.failover.reports());
+                service_gauges::failover(gauges, &self.failover.shown_reports());
                 if let Some(protection) = &*self.protection.published.borrow() {
                     service_gauges::protection(gauges, protection);
                 }

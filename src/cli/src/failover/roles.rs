@@ -190,7 +190,15 @@ impl RoleCommand {
             Self::ActiveActive { lost, at, .. } => force(&at.request, &at.group.group, &lost.join(","), true).await,
             Self::Force { lost, at } => force(&at.request, &at.group.group, &lost.join(","), false).await,
             Self::LateWrites { args, at } => {
-                args.run(&at.request, &require_group(&at.request, &at.group.group).await?).await
+                // The default group has the late deletes even if it is not declared, but is listed only while some are pending.
+                let group = &at.group.group;
+                let report = if group == DEFAULT_GROUP {
+                    let found = find(&at.request, group).await?;
+                    found.unwrap_or_else(|| GroupReport { group: group.clone(), ..GroupReport::default() })
+                } else {
+                    require_group(&at.request, group).await?
+                };
+                args.run(&at.request, &report).await
             }
         }
     }
@@ -240,7 +248,9 @@ pub(super) async fn first_steps(request: &RequestArgs) -> Vec<String> {
 
 /// Creates the default group if it is missing. Whoever starts a failover consents to it.
 async fn consent(request: &RequestArgs, group: &str) -> Result<(), Error> {
-    if group == DEFAULT_GROUP && find(request, group).await?.is_none() {
+    // A group without members is listed only for its late deletes.
+    let is_implicit = |report: GroupReport| report.members.is_empty() && report.problems.is_empty();
+    if group == DEFAULT_GROUP && find(request, group).await?.is_none_or(is_implicit) {
         let place = call(&request.socket, api::ALLOW_FAILOVER).within(START_TIMEOUT).send().await?;
         eprintln!("Created failover group {group} for all buckets ({place}).");
     }

@@ -96,7 +96,7 @@ pub async fn view(replicator: &Replicator, query: SitesQuery) -> SitesReport {
     );
     let report =
         if query.local { replicator.report() } else { status(replicator, query.fresh && only.is_none()).await };
-    let groups = replicator.failover.reports();
+    let groups = replicator.failover.shown_reports();
     let sites = vec![SiteView::of(&report, &groups)];
     let mut view =
         SitesReport { sites, flows: Vec::new(), protection, recoverable, received: received.ok(), groups, contents };

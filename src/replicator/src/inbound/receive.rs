@@ -21,6 +21,7 @@ mod version;
 
 use super::read::lend::lend;
 use crate::monitoring::received::figures::Figures;
+use crate::operations::failover::Unsent;
 use crate::outbound::drill_registry::Drills;
 use crate::outbound::refill::Refill;
 use crate::sharing::members::Members;
@@ -76,6 +77,8 @@ pub(crate) struct SiteReceiver {
     pub refill: Arc<Refill>,
     /// The forced failovers, which decide about the late writes of a lost site.
     pub outages: Arc<Outages>,
+    /// Decides about the unsent deletes of a site that has restarted without a forced failover.
+    pub unsent: Arc<Unsent>,
     /// Handles the requests that concern no single bucket. Each of its handlers checks the peer's permissions itself.
     pub channel: Arc<SiteChannel>,
     /// Knows which grants come from a SiteReplication.

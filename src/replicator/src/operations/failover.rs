@@ -1,4 +1,4 @@
-//! Runs the switches and forced failovers of a site's failover groups. Without a group, nothing runs.
+//! Runs the switches and forced failovers of a site's failover groups. Without a group, only `late` runs.
 //!
 //! The store holds all state and makes every decision (`storage_object::site_roles`), so any replicator can continue a
 //! switch. `groups` is the way to the store, `peers` carries messages, `contacts` tracks who is heard,
@@ -19,7 +19,7 @@ mod votes;
 
 pub(crate) use groups::Groups;
 pub use groups::{consents, declare_groups};
-pub(crate) use late::{Purpose, write_again};
+pub(crate) use late::{Purpose, Unsent, UnsentDelete, write_again};
 pub use late::{Query, Review};
 pub(crate) use reconciling::Collect;
 pub(crate) use votes::Votes;
@@ -29,8 +29,9 @@ use crate::error::AdminError;
 use crate::monitoring::received::Receipts;
 use futures::future::join_all;
 use isthmus_drill::is_canary;
+use isthmus_journal::Journal;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
-use isthmus_report::failover::{GroupReport, SwitchRequest};
+use isthmus_report::failover::{DEFAULT_GROUP, GroupReport, SwitchRequest};
 use late::Late;
 use peers::{Ask, Message, Peers, Reply, TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,11 +64,14 @@ impl Failover {
         channel: &Arc<SiteChannel>,
         coordination: Arc<Coordination>,
         received: Arc<Receipts>,
+        site_id: String,
+        journal: Arc<dyn Journal>,
     ) -> Arc<Self> {
         let groups = votes.groups.clone();
         let peers = Peers { groups: groups.clone(), channel: channel.clone() };
         let votes = Arc::new(votes);
-        let late = Late::new(votes.clone(), received.clone());
+        let unsent = Arc::new(Unsent::new(site_id, votes.clone(), received.clone(), journal, channel));
+        let late = Late::new(votes.clone(), received.clone(), unsent);
         let failover = Arc::new(Failover { groups, late, peers, votes, coordination, received });
         let serving = failover.clone();
         channel.serve(TOPIC, move |caller: Caller, message: Message| {
@@ -90,13 +94,22 @@ impl Failover {
         reports
     }
 
+    /// Describes the groups for an operator. That includes an undeclared default group while it has late writes.
+    pub fn shown_reports(&self) -> Vec<GroupReport> {
+        let mut reports = self.reports();
+        if !reports.iter().any(|report| report.group == DEFAULT_GROUP) {
+            reports.extend(self.late.implicit_report());
+        }
+        reports
+    }
+
     /// Describes each group after asking the store.
     pub async fn fresh_reports(&self) -> Vec<GroupReport> {
         if self.groups.is_needed() {
             // A failure appears in the reports.
             _ = self.groups.configure().await;
         }
-        self.reports()
+        self.shown_reports()
     }
 
     /// Starts a planned switch at the active site, and returns its ID.

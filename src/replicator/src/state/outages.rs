@@ -138,6 +138,10 @@ impl Outages {
 
     /// Whether two concurrent versions are due to a forced failover. They are then reported as a late write, not as a conflict.
     pub fn explains(&self, bucket: &str, one: &Birth, other: &Birth) -> bool {
+        // The cover of an unsent delete needs no group.
+        if one.is_cover() || other.is_cover() {
+            return true;
+        }
         let groups = self.groups.lock();
         let mut groups = groups.iter().filter(|it| it.own.buckets().contains(bucket));
         groups.any(|it| it.incidents.explains(one, other) || it.was_replaced_by(one) || it.was_replaced_by(other))

@@ -43,6 +43,13 @@ pub struct Incident {
     pub tally: Option<Tally>,
     /// Whether all late writes have arrived, and none waits for a decision. This is final.
     pub is_closed: bool,
+    /// If nobody forced a failover, the site that has covered the unsent deletes. `forced_at` and `returned_at` are then the
+    /// lost site's start, and `missing_since` is the date of its first covered delete. No group keeps such an incident.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub covered_by: Option<String>,
+    /// The buckets in which that site has written covers.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub covered_buckets: BTreeSet<String>,
 }
 
 /// One key of a bucket, or all keys with a prefix.
@@ -113,6 +120,16 @@ impl Tally {
 }
 
 impl Incident {
+    pub fn is_unforced(&self) -> bool {
+        self.covered_by.is_some()
+    }
+
+    /// Whether a version covers a delete of this incident, if that is unforced. Such a cover has the date of its delete.
+    pub fn has_cover(&self, birth: &Birth) -> bool {
+        let is_of_covering_site = self.covered_by.as_deref() == Some(birth.order.origin.as_str());
+        is_of_covering_site && self.spans(birth.order.hlc.millis()) && birth.is_cover()
+    }
+
     /// Whether a time lies between the last one that the survivors were sure of and the site's return.
     pub fn spans(&self, millis: u64) -> bool {
         self.missing_since.is_none_or(|since| millis >= since) && self.returned_at.is_none_or(|end| millis <= end)
@@ -165,6 +182,7 @@ impl Incident {
         }
         self.is_shared |= other.is_shared;
         self.undone.extend(other.undone);
+        self.covered_buckets.extend(other.covered_buckets);
         self.dismissed.extend(other.dismissed);
         self.tally = self.tally.take().max(other.tally);
         self.is_closed |= other.is_closed;
@@ -256,9 +274,10 @@ impl Incidents {
     /// Joins the records of each loss, and drops old ones.
     fn normalize(&mut self) {
         let mut records = std::mem::take(&mut self.all);
-        records.sort_by(|a, b| (a.forced_at, &a.site).cmp(&(b.forced_at, &b.site)));
+        records.sort_by(|a, b| (a.forced_at, &a.site, &a.covered_by).cmp(&(b.forced_at, &b.site, &b.covered_by)));
         for record in records {
-            let latest_of_site = self.all.iter_mut().rfind(|known| known.site == record.site);
+            let latest_of_site =
+                self.all.iter_mut().rfind(|known| known.site == record.site && known.covered_by == record.covered_by);
             match latest_of_site {
                 Some(known) if known.includes(&record) => known.merge(record),
                 _ => self.all.push(record),
@@ -293,6 +312,9 @@ impl Incidents {
     /// Whether a version shows that its key may have a late write of an incident. A cover also leads to the late writes that
     /// their dates do not reveal, such as a multipart upload that began long before, and to those whose tombstones are packed.
     pub fn points_to(&self, incident: &Incident, version: &Version) -> bool {
+        if incident.is_unforced() {
+            return version.birth.as_ref().is_some_and(|birth| incident.has_cover(birth));
+        }
         let is_cover = |birth: &Birth| birth.order.hlc.millis() > incident.forced_at && self.may_be_cover(birth);
         let was_changed_during_outage = incident.changed_at(version).is_some_and(|at| incident.spans(at));
         was_changed_during_outage || version.birth.as_ref().is_some_and(is_cover)
@@ -389,6 +411,18 @@ mod tests {
     fn a_site_has_a_second_incident_only_if_it_had_returned() {
         assert_eq!(merged(&[lost("fra", 10, None), lost("fra", 30, None)]).all, [lost("fra", 10, None)]);
         assert_eq!(merged(&[lost("fra", 10, Some(20)), lost("fra", 30, None)]).all.len(), 2);
+    }
+
+    #[test]
+    fn each_start_and_each_covering_site_has_its_own_unforced_incident() {
+        let unforced = |started_at, by: &str, bucket: &str| Incident {
+            covered_by: Some(by.into()),
+            covered_buckets: [bucket.to_owned()].into(),
+            ..lost("fra", started_at, Some(started_at))
+        };
+        let records = [(10, "ams", "a"), (10, "waw", "a"), (10, "ams", "b"), (20, "ams", "a")];
+        let all = merged(&records.map(|(at, by, bucket)| unforced(at, by, bucket))).all;
+        assert_eq!(Vec::from_iter(all.iter().map(|it| it.covered_buckets.len())), [2, 1, 1]);
     }
 
     #[test]

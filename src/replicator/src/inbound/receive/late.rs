@@ -3,8 +3,9 @@
 //! Before the active site stores one, it adds a *cover*: a new version or delete marker that repeats the key's current state.
 //! The late write then sorts below the cover at every site. Nothing is removed, so this also works under Object Lock.
 use super::epochs::IncomingLink;
+use super::version::Delivery;
 use super::{SiteReceiver, retry};
-use crate::operations::failover::{Purpose, write_again};
+use crate::operations::failover::{Purpose, UnsentDelete, write_again};
 use crate::state::outages::Intake;
 use isthmus_backend::Error;
 use isthmus_link::{Reason, Why};
@@ -59,10 +60,16 @@ fn retry_later(why: impl ToString) -> Ack {
 
 impl SiteReceiver {
     /// Checks a version from a site that a forced failover has declared lost. Depending on the failover's state, the
-    /// sender must retry later, or a cover is written first so that the version does not become current.
-    pub(super) async fn check_late(&self, site: &str, bucket: &str, version: &Version) -> Result<(), Ack> {
+    /// sender must retry later, or a cover is written first so that the version does not become current. Without a forced failover,
+    /// only a delete from before its site's restart can need a cover.
+    pub(super) async fn check_late(&self, delivery: &Delivery<'_>, version: &Version) -> Result<(), Ack> {
+        let (site, bucket) = (delivery.link.site, delivery.bucket);
         match self.outages.intake(&*self.store, site, bucket).await.map_err(retry_later)? {
-            Intake::Take => Ok(()),
+            Intake::Take => {
+                let Some(delete) = self.unsent.delete_in(bucket, version) else { return Ok(()) };
+                let covered = Box::pin(self.cover_unsent(delivery, version, delete)).await;
+                covered.map_err(|error| retry_later(format!("cannot cover a late delete: {error}")))
+            }
             Intake::Wait(why) => Err(retry_later(why)),
             Intake::Cover { forced_at } => {
                 let covered = Box::pin(self.cover(bucket, version, forced_at)).await;
@@ -74,6 +81,26 @@ impl SiteReceiver {
     pub(super) fn staging_name<'a>(&self, link: IncomingLink<'a>, bucket: &str) -> StagingName<'a> {
         let forced = self.outages.find(bucket, |own| own.outages.contains_key(link.site));
         StagingName { link, forced_at: forced.map_or(0, |it| it.own.outages[link.site].forced_at) }
+    }
+
+    async fn cover_unsent(&self, delivery: &Delivery<'_>, late: &Version, delete: UnsentDelete) -> anyhow::Result<()> {
+        let Delivery { peer, link, bucket, target, .. } = *delivery;
+
+        // A forced failover has its own incident, which lists the delete.
+        if self.outages.find(bucket, |own| own.awaits(link.site)).is_some() {
+            return Ok(());
+        }
+        let versions = match self.store.versions_of(bucket, &late.key).await {
+            // The merge reports this in the way that the sender expects.
+            Err(Error::NoSuchBucket(_)) => return Ok(()),
+            listed => listed?,
+        };
+        match versions.first() {
+            Some(current) if would_show(late, Some(current)) => {
+                self.unsent.cover(peer, (bucket, target), &delete, current).await
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn cover(&self, bucket: &str, late: &Version, forced_at: u64) -> Result<(), Error> {

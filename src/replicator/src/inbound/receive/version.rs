@@ -111,7 +111,7 @@ impl SiteReceiver {
 
     /// Makes every check that must pass before a version is stored, and counts a rejection.
     async fn check_version(&self, delivery: &Delivery<'_>, version: &Version) -> Result<(), Ack> {
-        let Delivery { peer, bucket, link, .. } = *delivery;
+        let Delivery { peer, bucket, .. } = *delivery;
 
         if let Err(ack) = self.check_sender(delivery, version).await {
             let count = |rejection, detail: &str| self.count_refused(peer, bucket, rejection, detail);
@@ -130,7 +130,7 @@ impl SiteReceiver {
         self.check_record(peer, bucket, version)?;
 
         // This comes last, because it may write a cover, which a rejected version must not cause.
-        self.check_late(link.site, bucket, version).await
+        self.check_late(delivery, version).await
     }
 
     /// Checks that this sender may write the version to the bucket now.

@@ -3,13 +3,15 @@
 //! Nothing lists these writes. `search` finds candidates in a bucket's change feed, and `key` concludes from the versions of
 //! each whether its late write is pending. Any member can therefore answer, also after a failback or a resync. The members share
 //! only the group's [`Incidents`]: when each site was lost, what was dismissed, and the count that `counting` keeps current.
-//! `review` lists the late writes and carries out decisions.
+//! `review` lists the late writes and carries out decisions. `unsent` opens an incident where nobody has forced a failover.
 mod counting;
 mod key;
 mod review;
 mod search;
+mod unsent;
 
 pub use review::{Query, Review};
+pub(crate) use unsent::{Unsent, UnsentDelete};
 
 use super::groups::Groups;
 use super::votes::Votes;
@@ -18,7 +20,9 @@ use crate::monitoring::received::Receipts;
 use isthmus_backend::{Error, Store};
 use isthmus_drill::is_canary;
 use isthmus_report::consistency::ReplicaState;
-use isthmus_report::failover::{GroupReport, LateSummary, Remark, Topic, late_writes};
+use isthmus_report::failover::{
+    DEFAULT_GROUP, GroupReport, GroupState, LateSummary, Remark, Situation, Topic, late_writes,
+};
 use isthmus_report::received::Received;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,6 +36,7 @@ pub struct Late {
     groups: Arc<Groups>,
     votes: Arc<Votes>,
     received: Arc<Receipts>,
+    pub(crate) unsent: Arc<Unsent>,
     starts: search::Starts,
     schedule: counting::Schedule,
 }
@@ -49,7 +54,7 @@ impl Case<'_> {
     /// Whether the lost site is still a member, and may have late writes that it has not sent to this site.
     fn is_awaited(&self) -> bool {
         let Incident { site, returned_at, .. } = self.incident;
-        if !self.own.consent.peers.contains(site) {
+        if self.incident.is_unforced() || !self.own.consent.peers.contains(site) {
             return false;
         }
         let Some(outage) = self.own.outages.get(site) else { return false };
@@ -70,18 +75,34 @@ pub(crate) enum Purpose {
 }
 
 impl Late {
-    pub(super) fn new(votes: Arc<Votes>, received: Arc<Receipts>) -> Self {
+    pub(super) fn new(votes: Arc<Votes>, received: Arc<Receipts>, unsent: Arc<Unsent>) -> Self {
         let groups = votes.groups.clone();
-        Late { groups, votes, received, starts: Default::default(), schedule: Default::default() }
+        Late { groups, votes, received, unsent, starts: Default::default(), schedule: Default::default() }
     }
 
     fn store(&self) -> &dyn Store {
         &*self.groups.store
     }
 
+    /// Returns the unforced incidents that are shown with a group. They belong to the default one, even if it is not declared.
+    fn unforced(&self, group: &str) -> Incidents {
+        if group == DEFAULT_GROUP { self.unsent.incidents() } else { Incidents::default() }
+    }
+
+    /// Describes the default group of a site that has not declared it, if there is anything to say about late writes.
+    pub(super) fn implicit_report(&self) -> Option<GroupReport> {
+        let own = self.unsent.implicit_group();
+        let mut report = GroupReport::new(DEFAULT_GROUP, &own, own.role(0), &[], self.groups.clock.now_millis());
+        report.situation =
+            Situation { state: GroupState::Writable, site: own.site, is_writable: true, ..Situation::default() };
+        self.describe(&mut report);
+        (!report.notes.is_empty()).then_some(report)
+    }
+
     /// Adds the late writes to a group's report.
     pub(super) fn describe(&self, report: &mut GroupReport) {
-        let incidents = self.groups.incidents(&report.group);
+        let mut incidents = self.groups.incidents(&report.group);
+        incidents.all.extend(self.unforced(&report.group).all);
         let is_external = self.store().external().is_some();
         report.late_writes = LateSummary { is_external, ..LateSummary::of(&incidents) };
         if let Some(note) = LateSummary::note(&report.group, &incidents) {
@@ -92,8 +113,11 @@ impl Late {
         }
     }
 
-    /// Lists the buckets of a group that have a change feed.
-    async fn buckets_of(&self, own: &Group) -> Result<BTreeSet<String>, AdminError> {
+    /// Lists the buckets that an incident may concern, and that have a change feed.
+    async fn buckets_of(&self, Case { own, incident, .. }: Case<'_>) -> Result<BTreeSet<String>, AdminError> {
+        if incident.is_unforced() {
+            return Ok(incident.covered_buckets.clone());
+        }
         let mut names = match self.store().external() {
             Some(store) => store.watched_names(),
             None => self.votes.bucket_names(false).await?,
@@ -106,6 +130,9 @@ impl Late {
     async fn amend(&self, case: Case<'_>, change: impl FnOnce(&mut Incident)) -> Result<(), AdminError> {
         let mut incident = case.incident.clone();
         change(&mut incident);
+        if incident.is_unforced() {
+            return self.unsent.add(incident).await;
+        }
         self.groups.add_incidents(case.group, &Incidents { all: vec![incident], ..Default::default() }).await
     }
 }

@@ -6,16 +6,18 @@ use super::search::Search;
 use super::{Case, Late};
 use crate::error::AdminError;
 use isthmus_drill::is_canary;
-use isthmus_report::failover::LateState;
+use isthmus_report::failover::{DEFAULT_GROUP, LateState};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage_core::worker::Worker;
-use storage_object::site_roles::{Group, Incidents, Tally};
+use storage_object::site_roles::{Group, Incident, Incidents, Tally};
 use tokio::time::{Instant, sleep};
 
 /// The pause between two looks at the groups.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// The pause between two looks at the unforced incidents.
+const UNFORCED_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two counts while late writes may still arrive, and afterwards. A client can settle a key at any time.
 const PAUSE_WHILE_ARRIVING: Duration = Duration::from_secs(5);
 const PAUSE_WHILE_PENDING: Duration = Duration::from_mins(5);
@@ -33,7 +35,8 @@ pub(super) struct Schedule {
 
 impl Schedule {
     fn name(case: Case<'_>) -> (String, String, u64) {
-        (case.group.into(), case.incident.site.clone(), case.incident.forced_at)
+        let group = if case.incident.is_unforced() { "" } else { case.group };
+        (group.into(), case.incident.site.clone(), case.incident.forced_at)
     }
 
     /// Makes the next count of an incident due.
@@ -65,7 +68,9 @@ impl<'a> Attempt<'a> {
 
     fn finish(self) {
         if let Some((at, is_complete)) = self.schedule.next.lock().get_mut(&Schedule::name(self.case)) {
-            let least = if *is_complete { PAUSE_WHILE_PENDING } else { PAUSE_WHILE_ARRIVING };
+            // Without an active site, an operator can accept late writes at a site that does not count them.
+            let is_steady = *is_complete && !self.case.incident.is_unforced();
+            let least = if is_steady { PAUSE_WHILE_PENDING } else { PAUSE_WHILE_ARRIVING };
             *at = Instant::now() + least.max(self.began.elapsed() * PAUSE_FACTOR);
         }
     }
@@ -74,6 +79,54 @@ impl<'a> Attempt<'a> {
 impl Late {
     /// Runs until the future is dropped.
     pub(crate) async fn run(&self) {
+        tokio::join!(Box::pin(self.follow_groups()), Box::pin(self.follow_unforced()));
+    }
+
+    async fn follow_unforced(&self) {
+        loop {
+            self.unsent.pass().await;
+            if let Err(error) = self.count_unforced().await {
+                tracing::debug!(%error, "Cannot count the late deletes; will retry.");
+            }
+            sleep(UNFORCED_INTERVAL).await;
+        }
+    }
+
+    /// Counts the unforced incidents that are due. Each is counted by the site that has written its covers.
+    pub(super) async fn count_unforced(&self) -> Result<(), AdminError> {
+        if self.unsent.incidents().open().next().is_none() {
+            return Ok(());
+        }
+        let _turn = self.schedule.turn.lock().await;
+        let own = self.unsent.implicit_group();
+
+        // A site that is resyncing may lack its own covers.
+        if self.groups.refill.open_loss().is_some() {
+            return Ok(());
+        }
+        for earlier in &self.unsent.incidents().all {
+            // No cover follows once all earlier writes of the site have arrived, so the incident is read after that check.
+            let was_removed = self.groups.peer_name(&earlier.site).is_none();
+            let is_complete = was_removed || self.received.until(&earlier.site, |_| true) > earlier.returned_at;
+            let incidents = self.unsent.incidents();
+            let is_due_here = |it: &&Incident| {
+                (&it.site, it.forced_at) == (&earlier.site, earlier.forced_at)
+                    && it.covered_by.as_ref() == Some(&own.site)
+            };
+            let Some(incident) = incidents.open().find(is_due_here) else { continue };
+
+            let case = Case { group: DEFAULT_GROUP, own: &own, incidents: &incidents, incident };
+            if self.schedule.is_due(case, is_complete) {
+                let attempt = Attempt::begin(&self.schedule, case, is_complete);
+                let tally = self.tally(case, is_complete).await?;
+                self.save(case, tally).await?;
+                attempt.finish();
+            }
+        }
+        Ok(())
+    }
+
+    async fn follow_groups(&self) {
         let mut changes = self.groups.changes();
         let mut worker = None;
         loop {
@@ -168,7 +221,7 @@ impl Late {
         let incident = case.incident;
         let began = self.groups.clock.now_millis();
         let mut tally = Tally { site: case.own.site.clone(), is_complete, ..Default::default() };
-        for bucket in self.buckets_of(case.own).await? {
+        for bucket in self.buckets_of(case).await? {
             if !incident.may_have_pending(&bucket) {
                 continue;
             }

@@ -48,6 +48,9 @@ pub(super) fn reads_alike(one: Option<&Version>, other: Option<&Version>) -> boo
 impl History<'_> {
     /// Returns `None` if the key has no late write, or if that needs no decision any more.
     pub fn late_key(&self) -> Option<LateKey> {
+        if self.incident.is_unforced() {
+            return self.covered_delete();
+        }
         let changes = self.versions.iter().filter_map(|version| Some((self.incident.changed_at(version)?, version)));
         let (written_at, last_changed) = changes.max_by_key(|(at, _)| *at)?;
 
@@ -96,6 +99,35 @@ impl History<'_> {
             written_at,
             wanted: wanted.cloned(),
             current: current.cloned(),
+        })
+    }
+
+    /// Finds the late delete of an unforced incident. Its cover has its date, so any later write replaces both and settles the key.
+    fn covered_delete(&self) -> Option<LateKey> {
+        let live = self.born().filter(|(version, _)| version.is_live());
+        let (current, cover) = live.max_by_key(|&(_, birth)| &birth.order)?;
+        if !self.incident.has_cover(cover) {
+            return None;
+        }
+
+        let was_there = |(version, birth): &(&Version, &Birth)| {
+            let is_late_cover = birth.is_cover() && self.incident.spans(birth.order.hlc.millis());
+            // Accepting must not bring back a version that a client has permanently deleted, even after this delete.
+            let was_deleted =
+                version.purged().is_some_and(|purge| purge.hlc < cover.order.hlc || !purge.origin.is_lifecycle());
+            birth.order < cover.order && !is_late_cover && !was_deleted
+        };
+        let below = self.born().filter(was_there).max_by_key(|&(_, birth)| &birth.order);
+
+        // If that is still the covered object, the delete has not been published yet, or has expired.
+        let wanted = below.filter(|(_, birth)| cover.base.as_ref() != Some(&birth.order));
+        Some(LateKey {
+            state: LateState::Pending,
+            is_changed: later_changes(current).next().is_some(),
+            last_changed: current.clone(),
+            written_at: cover.order.hlc.millis(),
+            wanted: wanted.map(|(version, _)| version.clone()),
+            current: Some(current.clone()),
         })
     }
 

@@ -85,7 +85,8 @@ impl Late {
     /// Lists a page of the pending late writes, and of those that the last loss of each site has made current.
     pub async fn list(&self, query: Query<'_>) -> Result<LateWrites, AdminError> {
         let (own, incidents) = self.read(&query).await?;
-        let cases = self.cases(&query, &own, &incidents);
+        let unforced = self.unforced(query.group);
+        let cases = self.all_cases(&query, &own, &incidents, &unforced);
         self.page(&query, &cases, None).await
     }
 
@@ -94,13 +95,16 @@ impl Late {
         let named = query.selection.as_ref();
         let selection = named.ok_or_else(|| AdminError::Invalid("name a bucket, or BUCKET/PREFIX".into()))?;
         let (own, mut incidents) = self.read(&query).await?;
-        self.check_selection(&query, &own, &incidents, selection).await?;
+        let unforced = self.unforced(query.group);
+        if !unforced.all.iter().any(|incident| incident.covered_buckets.contains(&selection.bucket)) {
+            self.check_selection(&query, &own, &incidents, selection).await?;
+        }
         check_role(&own, review.action)?;
 
         if review.action == LateAction::Undo {
             incidents = self.begin_undo(&query, &own, &incidents, selection, review).await?;
         }
-        let mut cases = self.cases(&query, &own, &incidents);
+        let mut cases = self.all_cases(&query, &own, &incidents, &unforced);
         cases.retain(|case| !case.incident.is_closed);
         let cases = reviewable(cases, review.action, &selection.bucket)?;
 
@@ -127,6 +131,7 @@ impl Late {
         // The status should be current when the command ends. A count that takes longer or fails is repeated in the background.
         if is_last {
             _ = timeout(PAGE_TIME, Box::pin(self.count(query.group))).await;
+            _ = timeout(PAGE_TIME, Box::pin(self.count_unforced())).await;
         }
         page
     }
@@ -135,9 +140,13 @@ impl Late {
         if query.selection.as_ref().is_some_and(|it| it.is_exact && it.prefix.is_empty()) {
             return Err(AdminError::Invalid("an exact target must name a key, as in BUCKET/KEY".into()));
         }
-        let own = self.groups.current(query.group).await?;
+        let unforced = self.unforced(query.group);
+        let own = match self.groups.current(query.group).await {
+            Err(AdminError::NotFound(_)) if !unforced.all.is_empty() => self.unsent.implicit_group(),
+            declared => declared?,
+        };
         let incidents = self.groups.incidents(query.group);
-        if self.cases(query, &own, &incidents).is_empty() {
+        if self.all_cases(query, &own, &incidents, &unforced).is_empty() {
             let scope =
                 query.site.map_or_else(|| format!("in group {}", query.group), |site| format!("without {site}"));
             return Err(AdminError::NotFound(format!("no failover was forced {scope}")));
@@ -150,6 +159,20 @@ impl Late {
         let site = query.site.map(|name| self.groups.site_id(name));
         let selected = incidents.all.iter().filter(|incident| site.as_ref().is_none_or(|site| *site == incident.site));
         selected.map(|incident| Case { group: query.group, own, incidents, incident }).collect()
+    }
+
+    /// Lists the forced and the unforced incidents that a query selects, in the order of their pages.
+    fn all_cases<'a>(
+        &self,
+        query: &Query<'a>,
+        own: &'a Group,
+        forced: &'a Incidents,
+        unforced: &'a Incidents,
+    ) -> Vec<Case<'a>> {
+        let mut cases = self.cases(query, own, forced);
+        cases.extend(self.cases(query, own, unforced));
+        cases.sort_by_key(|case| (case.incident.forced_at, sites_of(case.incident)));
+        cases
     }
 
     async fn check_selection(
@@ -216,18 +239,16 @@ impl Late {
         cases: &[Case<'_>],
         review: Option<Review>,
     ) -> Result<LateWrites, AdminError> {
-        let Some(first) = cases.first() else { return Ok(LateWrites::default()) };
         let after = query.after.map(Position::decode).transpose()?;
         let began = after.as_ref().map_or_else(|| self.groups.clock.now_millis(), |after| after.began);
-        let mut buckets = self.buckets_of(first.own).await?;
-        buckets.retain(|bucket| query.selection.as_ref().is_none_or(|selection| selection.bucket == *bucket));
 
         let mut page = Page { writes: Vec::new(), deadline: Instant::now() + PAGE_TIME };
         for &case in cases {
+            let mut buckets = self.buckets_of(case).await?;
+            buckets.retain(|bucket| query.selection.as_ref().is_none_or(|selection| selection.bucket == *bucket));
             for bucket in &buckets {
-                let Incident { site, forced_at, .. } = case.incident;
-                let mut position =
-                    Position { began, forced_at: *forced_at, site: site.clone(), bucket: bucket.clone(), cursor: None };
+                let (forced_at, site) = (case.incident.forced_at, sites_of(case.incident));
+                let mut position = Position { began, forced_at, site, bucket: bucket.clone(), cursor: None };
                 match &after {
                     Some(after) if position.place() < after.place() => continue,
                     Some(after) if position.place() == after.place() => position.cursor.clone_from(&after.cursor),
@@ -242,6 +263,14 @@ impl Late {
             }
         }
         Ok(LateWrites { writes: page.writes, next: None })
+    }
+}
+
+/// Names an incident among those of the same time. Several sites can have covered the deletes from before one start.
+fn sites_of(incident: &Incident) -> String {
+    match &incident.covered_by {
+        Some(covering) => format!("{}/{covering}", incident.site),
+        None => incident.site.clone(),
     }
 }
 
@@ -305,6 +334,7 @@ impl<'a> Task<'a> {
         let is_last_of_site = incidents.all.iter().rfind(|it| it.site == incident.site) == Some(incident);
         let lists_those_in_effect = review.is_none()
             && is_last_of_site
+            && !incident.is_unforced()
             && (incident.is_shared || !Box::pin(hides_late_writes(late.store(), Some(incident), bucket)).await?);
         Ok(Task { late, case, bucket, review, lists_those_in_effect })
     }

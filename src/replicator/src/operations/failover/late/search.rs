@@ -25,6 +25,7 @@ pub(super) const KEYS_AT_ONCE: usize = 16;
 struct Subject {
     site: String,
     forced_at: u64,
+    covered_by: Option<String>,
     missing_since: Option<u64>,
     bucket: String,
     is_undone: bool,
@@ -83,6 +84,7 @@ impl<'a> Search<'a> {
         let subject = Subject {
             site: incident.site.clone(),
             forced_at: incident.forced_at,
+            covered_by: incident.covered_by.clone(),
             missing_since: incident.missing_since,
             bucket: bucket.into(),
             is_undone: incident.undone.contains(bucket),
