@@ -234,9 +234,11 @@ impl Oracle {
         let inner = self.lock();
         let none = BTreeMap::new();
         let mut wrong = Vec::new();
+        let sites = inner.keys.values().flat_map(|entry| entry.versions.values()).map(|known| known.site);
+        let peers = sites.max().unwrap_or(0);
         for (key, entry) in &inner.keys {
             let seen = view.keys.get(key).unwrap_or(&none);
-            entry.judge(key, seen, &mut wrong);
+            entry.judge(key, seen, peers, &mut wrong);
         }
         let strange = view.keys.keys().filter(|k| !inner.keys.contains_key(*k));
         wrong.extend(strange.map(|key| format!("INVENTED key {key}")));
@@ -245,7 +247,7 @@ impl Oracle {
 }
 
 impl Key {
-    fn judge(&self, key: &str, seen: &BTreeMap<String, Seen>, wrong: &mut Vec<String>) {
+    fn judge(&self, key: &str, seen: &BTreeMap<String, Seen>, peers: usize, wrong: &mut Vec<String>) {
         for (id, known) in &self.versions {
             let what = if known.body.is_some() { "version" } else { "marker" };
             match (known.gone, seen.get(id)) {
@@ -264,12 +266,19 @@ impl Key {
                 (_, None) => {}
             }
         }
-        self.judge_unknown(key, seen, wrong);
+        self.judge_unknown(key, seen, peers, wrong);
         self.judge_order(key, seen, wrong);
     }
 
-    /// What no client was told of must be an operation that nobody answered.
-    fn judge_unknown(&self, key: &str, seen: &BTreeMap<String, Seen>, wrong: &mut Vec<String>) {
+    /// What no client was told of must be an operation that nobody answered, or a cover. Each of a site's `peers` can
+    /// cover each of its unsent deletes once, by repeating an object of the key.
+    fn judge_unknown(&self, key: &str, seen: &BTreeMap<String, Seen>, peers: usize, wrong: &mut Vec<String>) {
+        let deletes = self.versions.values().filter(|known| known.body.is_none() || known.gone != Gone::No).count();
+        let mut covers = (deletes + self.open_markers) * peers;
+        let was_written = |body: &String| {
+            self.open_bodies.contains(body) || self.versions.values().any(|known| known.body.as_ref() == Some(body))
+        };
+
         let mut open = self.open_bodies.clone();
         let mut markers = self.open_markers;
         for (id, seen) in seen.iter().filter(|(id, _)| !self.versions.contains_key(*id)) {
@@ -280,7 +289,9 @@ impl Key {
                 }
                 Some(body) => open.iter().position(|o| o == body).map(|at| open.swap_remove(at)).is_some(),
             };
-            if !is_explained {
+            if !is_explained && covers > 0 && seen.body.as_ref().is_some_and(was_written) {
+                covers -= 1;
+            } else if !is_explained {
                 wrong.push(format!("INVENTED or twice: {key} {id} {seen:?}"));
                 return;
             }

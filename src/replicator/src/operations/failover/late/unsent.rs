@@ -56,7 +56,10 @@ fn client_delete(version: &Version) -> Option<(&Origin, Hlc)> {
     }
     let marker = version.birth.as_ref().filter(|birth| birth.kind == VersionKind::DeleteMarker)?;
     let is_of_client = !marker.is_cover() && !version.is_expiry_marker();
-    is_of_client.then_some((&marker.order.origin, marker.order.hlc))
+
+    // A conditional delete has its place among the key's conditional writes. Undoing it could bring back a released lock.
+    let may_be_late = is_of_client && !marker.is_conditional();
+    may_be_late.then_some((&marker.order.origin, marker.order.hlc))
 }
 
 /// Returns a cover that repeats `current` at the place `order`, or `None` unless that is an object from before that place.
@@ -231,12 +234,16 @@ mod tests {
     }
 
     #[test]
-    fn only_the_deletes_of_clients_count() {
+    fn only_the_plain_deletes_of_clients_count() {
         let object = version("ams", 10, VersionKind::Object);
         let millis = |version: &Version| client_delete(version).map(|(_, hlc)| hlc.millis());
         assert_eq!(millis(&object), None);
         assert_eq!(millis(&version("fra", 30, VersionKind::DeleteMarker)), Some(30));
         assert_eq!(millis(&purged(object, 40)), Some(40));
+
+        let mut released = version("fra", 30, VersionKind::DeleteMarker);
+        released.birth.iter_mut().for_each(Birth::set_conditional);
+        assert_eq!(millis(&released), None);
 
         let expired = order("fra", Hlc::from_millis(10));
         assert_eq!(millis(&Version::expiry_marker("key", &expired, Hlc::from_millis(30))), None);
