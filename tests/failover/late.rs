@@ -431,6 +431,36 @@ async fn unsent_deletes_wait_for_a_decision_if_the_clients_have_moved_without_a_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn an_unsent_erasure_takes_effect_although_the_clients_have_moved() {
+    let sites = with_windows(2).await;
+    let [fra, ams] = sites.first();
+    fra.create_bucket(BUCKET).await;
+    for key in ["deleted", "erased", "hidden"] {
+        write(fra, key, "old").await;
+    }
+    until_contents(ams, "deleted=old erased=old hidden=old").await;
+
+    cut(&sites, fra, ams).await;
+    for key in ["deleted", "hidden"] {
+        fra.s3.delete_object().bucket(BUCKET).key(key).send().await.unwrap();
+    }
+    for key in ["erased", "hidden"] {
+        let (_, said) = fra.try_run(&format!("object erase {BUCKET}/{key} --yes")).await;
+        assert!(said.contains("ERASED  fra"), "{said}");
+    }
+    write(fra, "last", "new").await;
+    fra.kill().await;
+    write(ams, "manifest", "new").await;
+
+    sites.heal();
+    fra.start().await;
+    for site in [ams, fra] {
+        until_contents(site, "deleted=old last=new manifest=new").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn unsent_deletes_replicate_if_nobody_has_written_elsewhere() {
     let sites = with_windows(2).await;
     let [fra, ams] = sites.first();

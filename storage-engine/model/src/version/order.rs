@@ -196,6 +196,8 @@ pub struct Stamp {
 
 /// The optional field of a stamp that marks the removal of a delete marker. Earlier releases keep it and pass it on.
 const REMOVES_MARKER: u32 = 3;
+/// The optional field of a stamp that marks a permanent delete as part of an erasure.
+const IS_ERASURE: u32 = 4;
 
 impl Stamp {
     /// Creates a stamp for a change at `hlc` by `origin`.
@@ -213,6 +215,15 @@ impl Stamp {
     /// Whether this is the stamp of a permanent delete that removed a delete marker and no data.
     pub fn removes_marker(&self) -> bool {
         self.unknown.clone().take(REMOVES_MARKER).is_ok_and(|flag| flag == Some(true))
+    }
+    /// Marks the stamp of a permanent delete as part of an erasure, which no site may hold back as a late write.
+    pub fn erasing(mut self) -> Stamp {
+        self.unknown.put(IS_ERASURE, &true);
+        self
+    }
+    /// Whether this is the stamp of a permanent delete that an erasure has made.
+    pub fn is_erasure(&self) -> bool {
+        self.unknown.clone().take(IS_ERASURE).is_ok_and(|flag| flag == Some(true))
     }
     /// Returns the earlier of two stamps. If they are equal, their unknown fields are merged.
     pub(super) fn earlier(mut self, other: Stamp) -> Stamp {
@@ -250,6 +261,17 @@ mod tests {
         let last = Hlc::from_bits(Hlc::from_millis(5).bits() + 0xffff);
         assert_eq!((last.millis(), last.next()), (5, Hlc::from_millis(6)));
         assert_eq!(Hlc::from_millis(6).next().bits(), Hlc::from_millis(6).bits() + 1);
+    }
+
+    #[test]
+    fn the_golden_stamp_of_an_erasure_has_field_4() {
+        let plain = Stamp::new(Hlc::from_millis(5), Origin::new("fra"));
+        let mut golden = plain.to_fields();
+        golden.put(4, &true);
+
+        assert!(!plain.is_erasure());
+        assert_eq!(plain.erasing().to_fields().to_bytes(), golden.to_bytes());
+        assert!(Stamp::from_fields(golden).unwrap().is_erasure());
     }
 
     #[test]

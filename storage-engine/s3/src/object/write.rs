@@ -226,7 +226,7 @@ pub async fn delete(handler: &S3Handler, request: S3Request<DeleteObjectInput>) 
     };
     handler.admit_conditions(&input.bucket, &conditions).await?;
     let bypass = sender(&extensions)?.bypasses(input.bypass_governance_retention, &input.bucket, &input.key);
-    let how = DeleteOptions { conditions, bypass, traceparent: traced.traceparent() };
+    let how = DeleteOptions { conditions, bypass, traceparent: traced.traceparent(), is_erasure: false };
     let deleting = absent_is_deleted(handler.objects.operations.delete_for(&input.bucket, &input.key, id, how));
     let deleting = with_author(delete_author(&extensions), Box::pin(deleting));
     let deleted = traced.follow(deleting, |deleted| deleted.version_id.or(id)).await.map_err(|e| handler.fail(e))?;
@@ -334,7 +334,7 @@ async fn delete_named(
     if conditions.are_set() && handler.objects.reader.may_lack(bucket) {
         return Err(handler.fail(Error::Incomplete));
     }
-    let how = DeleteOptions { conditions, bypass, traceparent: traceparent.clone() };
+    let how = DeleteOptions { conditions, bypass, traceparent: traceparent.clone(), is_erasure: false };
     let deleting = absent_is_deleted(handler.objects.operations.delete_for(bucket, &named.key, id, how));
     let deleted = deleting.await.map_err(|error| {
         has_timed_out.fetch_or(matches!(error, Error::Replication(_)), Ordering::Relaxed);

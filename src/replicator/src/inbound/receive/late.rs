@@ -11,7 +11,7 @@ use isthmus_backend::Error;
 use isthmus_link::{Reason, Why};
 use isthmus_peer::Ack;
 use std::fmt;
-use storage_model::version::{Hlc, Order, Version, merge};
+use storage_model::version::{Hlc, Order, Origin, Stamp, Version, VersionKind, merge};
 use storage_object::recovery_window::source_id;
 
 /// The most attempts to cover a late write, while clients or other late writes keep changing its key.
@@ -54,6 +54,25 @@ fn would_show(late: &Version, current: Option<&Version>) -> bool {
     !merged.is_live() || merged.tags != current.tags || merged.access != current.access
 }
 
+/// Selects the covers whose data an erasure of `late` at the time `at` must remove too. `versions` are newest first.
+fn erased_covers<'a>(late: &Version, at: Hlc, versions: &'a [Version]) -> Vec<&'a Version> {
+    let mut erased = vec![late.id];
+    let mut covers = Vec::new();
+    for version in versions.iter().rev().filter(|it| it.is_live() && it.guards().is_empty()) {
+        let Some(birth) = version.birth.as_ref().filter(|it| it.is_cover() && it.kind == VersionKind::Object) else {
+            continue;
+        };
+
+        // The cover of a forced failover can be younger than the erasure, and can repeat another cover.
+        let repeats_erased = birth.restored_from().is_some_and(|source| erased.contains(&source));
+        if birth.order.hlc <= at || repeats_erased {
+            erased.push(version.id);
+            covers.push(version);
+        }
+    }
+    covers
+}
+
 fn retry_later(why: impl ToString) -> Ack {
     retry(Why::new(Reason::Unavailable, why.to_string()))
 }
@@ -64,7 +83,17 @@ impl SiteReceiver {
     /// only a delete from before its site's restart can need a cover.
     pub(super) async fn check_late(&self, delivery: &Delivery<'_>, version: &Version) -> Result<(), Ack> {
         let (site, bucket) = (delivery.link.site, delivery.bucket);
-        match self.outages.intake(&*self.store, site, bucket).await.map_err(retry_later)? {
+        let intake = self.outages.intake(&*self.store, site, bucket).await.map_err(retry_later)?;
+
+        let erased_at = version.purged().filter(|purge| purge.is_erasure()).map(|purge| purge.hlc);
+        if let Some(at) = erased_at
+            && !matches!(intake, Intake::Wait(_))
+        {
+            let erased = Box::pin(self.erase_covers(delivery, version, at)).await;
+            return erased.map_err(|error| retry_later(format!("cannot delete the covers of an erased key: {error}")));
+        }
+
+        match intake {
             Intake::Take => {
                 let Some(delete) = self.unsent.delete_in(bucket, version) else { return Ok(()) };
                 let covered = Box::pin(self.cover_unsent(delivery, version, delete)).await;
@@ -81,6 +110,20 @@ impl SiteReceiver {
     pub(super) fn staging_name<'a>(&self, link: IncomingLink<'a>, bucket: &str) -> StagingName<'a> {
         let forced = self.outages.find(bucket, |own| own.outages.contains_key(link.site));
         StagingName { link, forced_at: forced.map_or(0, |it| it.own.outages[link.site].forced_at) }
+    }
+
+    /// Permanently deletes the covers of an erased key. The erasing site may not have received them yet.
+    async fn erase_covers(&self, delivery: &Delivery<'_>, late: &Version, at: Hlc) -> Result<(), Error> {
+        let versions = match self.store.versions_of(delivery.bucket, &late.key).await {
+            Err(Error::NoSuchBucket(_)) => return Ok(()),
+            listed => listed?,
+        };
+        for cover in erased_covers(late, at, &versions) {
+            let stamp = Stamp::new(at.max(cover.max_hlc().next()), Origin::new(&self.site_id)).erasing();
+            let tombstone = Version { purges: stamp.into(), ..Version::blank(&cover.key, cover.id) };
+            self.store.apply_version(delivery.target, tombstone, None, None).await?;
+        }
+        Ok(())
     }
 
     async fn cover_unsent(&self, delivery: &Delivery<'_>, late: &Version, delete: UnsentDelete) -> anyhow::Result<()> {

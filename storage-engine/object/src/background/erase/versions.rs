@@ -143,7 +143,7 @@ impl VersionEraser<'_> {
                     continue;
                 }
                 if !self.request.dry_run {
-                    Box::pin(self.writer.purge_version(bucket, key, version.id)).await?;
+                    Box::pin(self.writer.purge_version(bucket, key, version.id, true)).await?;
                 }
             }
 

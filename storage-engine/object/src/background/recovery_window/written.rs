@@ -79,7 +79,7 @@ impl Windows {
         }
 
         // The delete is a client's, so that it replicates, and a peer does not send the version back.
-        match Box::pin(self.writer.purge_version(bucket, record.key(), record.id())).await {
+        match Box::pin(self.writer.purge_version(bucket, record.key(), record.id(), false)).await {
             Err(Error::Guarded(_)) => return Ok(Outcome::Locked),
             purged => purged?,
         }

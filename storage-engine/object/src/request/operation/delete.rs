@@ -35,6 +35,8 @@ pub struct DeleteOptions {
     pub bypass: bool,
     /// W3C traceparent of the request.
     pub traceparent: Option<String>,
+    /// Whether a permanent delete is part of an erasure.
+    pub is_erasure: bool,
 }
 
 impl Operations {
@@ -57,7 +59,13 @@ impl Operations {
         conditions: Conditions,
         bypass: bool,
     ) -> Result<Deleted, Error> {
-        self.delete_for(bucket, key, version, DeleteOptions { conditions, bypass, traceparent: None }).await
+        self.delete_for(
+            bucket,
+            key,
+            version,
+            DeleteOptions { conditions, bypass, traceparent: None, is_erasure: false },
+        )
+        .await
     }
 
     /// Deletes a key, or permanently deletes one version of it, with the given [`DeleteOptions`]. See
@@ -133,8 +141,14 @@ fn is_absent(latest: Option<&Record>, base: Option<&Order>) -> bool {
 
 impl VersionWriter {
     /// Permanently deletes a version without waiting for other sites.
-    pub(crate) async fn purge_version(&self, bucket: &Bucket, key: &str, id: VersionId) -> Result<(), Error> {
-        let options = DeleteOptions { conditions: Conditions::default(), bypass: false, traceparent: None };
+    pub(crate) async fn purge_version(
+        &self,
+        bucket: &Bucket,
+        key: &str,
+        id: VersionId,
+        is_erasure: bool,
+    ) -> Result<(), Error> {
+        let options = DeleteOptions { conditions: Conditions::default(), bypass: false, traceparent: None, is_erasure };
         if id.is_null() {
             return self.purge_null(bucket, key, &options, true).await.map(drop);
         }
@@ -156,6 +170,7 @@ impl VersionWriter {
         if let Some(found) = found.filter(|r| r.version.purged().is_none()) {
             let (later_guards, seen) = guards_for_purge(&found.version, options.bypass, self.sets.clock.present())?;
             let stamp = self.stamp(self.sets.clock.stamp(found.version.max_hlc())).removing(&found.version);
+            let stamp = if options.is_erasure { stamp.erasing() } else { stamp };
             Box::pin(self.keep(bucket, &found.version, &stamp)).await?;
             let is_guarded = !seen.is_empty();
             let purges = Purges::one(seen, stamp);
@@ -242,7 +257,8 @@ impl VersionWriter {
         let make = |hlc: Hlc, version_id, _| {
             let order = Order { hlc, origin: self.origin.clone(), version_id };
             let mut version = marker(key, order, null.birth.as_ref().map(|birth| birth.order.clone()));
-            version.purges = self.stamp(hlc).removing(null).into();
+            let stamp = self.stamp(hlc).removing(null);
+            version.purges = Purges::from(if options.is_erasure { stamp.erasing() } else { stamp });
             version
         };
         let test = |records: &[Record]| {
