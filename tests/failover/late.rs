@@ -380,13 +380,6 @@ async fn crash_with_unsent_deletes(sites: &Sites) {
         write(fra, key, "old").await;
     }
     until_contents(ams, "deleted=old purged=purged rewritten=old").await;
-    wait::eventually(async || {
-        let status: Json = socket::get(&ams.socket(), "/sites").await?;
-        let bucket = &status["received"]["peers"][0]["buckets"][0];
-        anyhow::ensure!(bucket["until"].is_u64(), "ams has {bucket}");
-        Ok(())
-    })
-    .await;
 
     cut(sites, fra, ams).await;
     for (key, id) in [("deleted", None), ("purged", purged), ("rewritten", None)] {
@@ -470,5 +463,42 @@ async fn unsent_deletes_replicate_if_nobody_has_written_elsewhere() {
     fra.start().await;
     for site in [ams, fra] {
         until_contents(site, "rewritten=new").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_third_site_reports_an_unsent_delete_and_can_accept_it() {
+    let sites = with_windows(3).await;
+    let [fra, ams, waw] = sites.first();
+    fra.create_bucket(BUCKET).await;
+    write(fra, "deleted", "old").await;
+    for site in [ams, waw] {
+        until_contents(site, "deleted=old").await;
+    }
+    for site in [ams, waw] {
+        cut(&sites, fra, site).await;
+    }
+    fra.s3.delete_object().bucket(BUCKET).key("deleted").send().await.unwrap();
+    fra.kill().await;
+    write(ams, "manifest", "new").await;
+
+    sites.heal();
+    fra.start().await;
+    for site in [fra, ams, waw] {
+        until_pending(site, 1).await;
+        until_contents(site, "deleted=old manifest=new").await;
+        let (_, status) = site.try_run("status").await;
+        assert!(status.contains("late write"), "{status}");
+    }
+
+    wait::eventually(async || {
+        let (_, said) = waw.try_run("failover late-writes --accept orders").await;
+        anyhow::ensure!(contents(waw).await? == "manifest=new", "{said}");
+        Ok(())
+    })
+    .await;
+    for site in [fra, ams] {
+        until_contents(site, "manifest=new").await;
     }
 }

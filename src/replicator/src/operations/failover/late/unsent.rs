@@ -11,12 +11,15 @@ use crate::error::AdminError;
 use crate::monitoring::received::Receipts;
 use crate::operations::failover::groups::Groups;
 use crate::operations::failover::votes::Votes;
+use crate::state::outages::hides_late_writes;
 use isthmus_backend::{Applied, Store};
 use isthmus_drill::is_canary;
 use isthmus_journal::Journal;
 use isthmus_peer::channel::SiteChannel;
 use isthmus_peer::client::Dial;
+use parking_lot::Mutex;
 use record::{Announcing, Record};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_model::version::{
     AccessList, Birth, Hlc, MadeBy, Order, Origin, Stamp, Tags, Version, VersionId, VersionKind,
@@ -28,6 +31,16 @@ use writes::Writes;
 
 /// By how much a change's date can precede its commit, from which a peer tells until when it has sent everything.
 const COMMIT_MILLIS_MAX: u64 = 10_000;
+/// How often the buckets without such a time are noted. The margin above includes this.
+const UNTIMED_INTERVAL_MILLIS: u64 = 5_000;
+
+/// The replicated buckets for which a peer has not said until when it has sent everything, such as new ones.
+#[derive(Default)]
+struct Untimed {
+    noted_at: u64,
+    /// Since when that is so, by site ID and bucket.
+    since: BTreeMap<(String, String), u64>,
+}
 
 /// The unforced incidents of one site, and what it needs to recognize a late delete.
 pub(crate) struct Unsent {
@@ -36,6 +49,7 @@ pub(crate) struct Unsent {
     received: Arc<Receipts>,
     record: Arc<Record>,
     writes: Writes,
+    untimed: Mutex<Untimed>,
 }
 
 /// A delete that a site made before its last start, and that it had not sent by then.
@@ -60,6 +74,12 @@ fn client_delete(version: &Version) -> Option<(&Origin, Hlc)> {
     // A conditional delete has its place among the key's conditional writes. Undoing it could bring back a released lock.
     let may_be_late = is_of_client && !marker.is_conditional();
     may_be_late.then_some((&marker.order.origin, marker.order.hlc))
+}
+
+/// Returns the date at which a cover sorts above a delete, and below the deleting site's next write. That write can have the very
+/// next date, and the greater site ID wins a tie.
+fn cover_date(delete: Hlc, deleting: &str, covering: &str) -> Hlc {
+    if covering > deleting { delete } else { delete.next() }
 }
 
 /// Returns a cover that repeats `current` at the place `order`, or `None` unless that is an object from before that place.
@@ -98,7 +118,7 @@ impl Unsent {
     ) -> Self {
         let groups = votes.groups.clone();
         let record = Record::serving(site, groups.clone(), journal, channel);
-        Unsent { groups, votes, received, record, writes: Writes::default() }
+        Unsent { groups, votes, received, record, writes: Writes::default(), untimed: Mutex::default() }
     }
 
     fn store(&self) -> &dyn Store {
@@ -127,8 +147,48 @@ impl Unsent {
 
     /// Does the periodic work, apart from counting.
     pub(super) async fn pass(&self) {
+        self.note_untimed();
         self.record.pass().await;
         self.writes.note_feed_end(self.store(), &self.received, self.groups.clock.now_millis()).await;
+    }
+
+    fn note_untimed(&self) {
+        let now = self.groups.clock.now_millis();
+        let noted_at = self.untimed.lock().noted_at;
+        if now.abs_diff(noted_at) < UNTIMED_INTERVAL_MILLIS {
+            return;
+        }
+
+        let mut timed = BTreeSet::new();
+        for peer in self.received.all() {
+            let buckets = peer.buckets.into_iter().filter(|it| it.until.is_some());
+            timed.extend(buckets.map(|it| (peer.site.clone(), it.bucket)));
+        }
+        let set = self.groups.links.applied();
+        let links = set.links_of(&self.groups.site);
+        let places =
+            links.filter_map(|(rule, to)| Some((set.peers.get(&to.peer)?.site_id.clone(), rule.bucket.clone())));
+
+        let mut untimed = self.untimed.lock();
+        let mut since = BTreeMap::new();
+        for place in places.filter(|place| !timed.contains(place)) {
+            let at = untimed.since.get(&place).copied().unwrap_or(now);
+            since.insert(place, at);
+        }
+        *untimed = Untimed { noted_at: now, since };
+    }
+
+    /// Returns the time before which a site's deletes are history, which a backfill or a resync brings. No client has relied on
+    /// what those hide. It is `None` while this site is resyncing, when that holds for all of them.
+    fn history_until(&self, site: &str, bucket: &str) -> Option<u64> {
+        if let Some(until) = self.received.until(site, |it| it == bucket) {
+            return Some(until);
+        }
+        if self.groups.refill.open_loss().is_some() {
+            return None;
+        }
+        let since = self.untimed.lock().since.get(&(site.to_owned(), bucket.to_owned())).copied();
+        Some(since.unwrap_or_else(|| self.groups.clock.now_millis()))
     }
 
     /// Recognizes an unsent delete in an arriving version. It answers from memory, because every version passes here.
@@ -140,8 +200,7 @@ impl Unsent {
             return None;
         }
 
-        // A backfill or a resync also brings old deletes. No client has relied on what those hide.
-        let missing_since = self.received.until(site, |it| it == bucket)?.saturating_sub(COMMIT_MILLIS_MAX);
+        let missing_since = self.history_until(site, bucket)?.saturating_sub(COMMIT_MILLIS_MAX);
         let was_missing = hlc.millis() >= missing_since;
         was_missing.then(|| UnsentDelete { site: site.into(), hlc, started_at, heard_at, missing_since })
     }
@@ -163,11 +222,16 @@ impl Unsent {
             return Ok(());
         }
 
-        let hlc = delete.hlc.next();
+        let hlc = cover_date(delete.hlc, &delete.site, &self.record.site);
         let version_id = VersionId::from_uuid(storage_drive::entropy::id_at(hlc.millis()));
         let order = Order { hlc, origin: Origin::new(&self.record.site), version_id };
         let Some(cover) = cover_of(bucket, current, order) else { return Ok(()) };
-        if !self.writes.has_any_after(self.store(), bucket, delete).await? {
+        if !self.writes.has_any_after(self.store(), &self.record.site, bucket, delete).await? {
+            return Ok(());
+        }
+
+        // A bucket without versioning or a recovery window has no place for a second version.
+        if current.id.is_null() && !hides_late_writes(self.store(), None, bucket).await? {
             return Ok(());
         }
 
@@ -247,6 +311,15 @@ mod tests {
 
         let expired = order("fra", Hlc::from_millis(10));
         assert_eq!(millis(&Version::expiry_marker("key", &expired, Hlc::from_millis(30))), None);
+    }
+
+    #[test]
+    fn a_cover_sorts_between_its_delete_and_the_next_write() {
+        let at = Hlc::from_millis(30);
+        for covering in ["ams", "waw"] {
+            let place = order(covering, cover_date(at, "fra", covering));
+            assert!(order("fra", at) < place && place < order("fra", at.next()), "{covering}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Tells peers when this site's store has started, and keeps the unforced incidents in the journal.
 //!
 //! An incident concerns two sites: the one that went down, and the one that has covered its deletes. Those two exchange it.
+//! The covering site also exchanges it with every other peer that has all its buckets.
 use crate::error::AdminError;
 use crate::operations::failover::groups::Groups;
 use async_trait::async_trait;
@@ -11,7 +12,7 @@ use isthmus_peer::client::{Connection, Dial, DialError, Target};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::identity::Identity;
@@ -26,7 +27,7 @@ const START: &str = "store-start";
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the store or the journal may delay a new connection.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often the store is asked whether it has restarted, and a shared journal for the incidents.
+/// How often a shared journal is asked for the incidents.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A request to a peer, which answers with its own copy of the incidents.
@@ -46,10 +47,21 @@ struct Known {
     /// The store's session, and when that began.
     session: Option<u64>,
     started_at: Option<u64>,
+    /// When the store last failed to answer, unless it has answered since.
+    failed_at: Option<u64>,
     /// By site ID, when each peer has started and when this process learned of that.
     starts: BTreeMap<String, (u64, u64)>,
     /// By site ID, the last message that each peer has answered on its present connection.
     told: BTreeMap<String, Message>,
+}
+
+/// Returns what a third site with these buckets may know of an incident.
+fn for_third_site(incident: &Incident, buckets: &BTreeSet<String>) -> Option<Incident> {
+    let shared = BTreeSet::from_iter(incident.covered_buckets.intersection(buckets).cloned());
+
+    // The site may have learned of the incident before that reached a further bucket, and so must learn of its end.
+    let may_know = !shared.is_empty() && (shared == incident.covered_buckets || incident.is_closed);
+    may_know.then(|| Incident { covered_buckets: shared, ..incident.clone() })
 }
 
 /// What this site knows about starts and unforced incidents.
@@ -113,10 +125,10 @@ impl Record {
 
     /// Reads what may have changed at this site, and tells it to the peers that do not know it yet.
     pub async fn pass(&self) {
+        self.refresh_start().await;
         let refreshed_at = self.known.lock().refreshed_at;
         if refreshed_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
             self.known.lock().refreshed_at = Some(Instant::now());
-            self.refresh_start().await;
             if let Err(error) = self.load().await {
                 tracing::debug!(%error, "Cannot read the record of late deletes; will retry.");
             }
@@ -145,7 +157,11 @@ impl Record {
 
     /// Finds out when the store has started. A restart of the replicator alone moves no clients, and so does not count.
     async fn refresh_start(&self) {
-        let Ok(Ok(serving)) = timeout(LOCAL_TIMEOUT, self.groups.store.serving(None)).await else { return };
+        let Ok(Ok(serving)) = timeout(LOCAL_TIMEOUT, self.groups.store.serving(None)).await else {
+            self.known.lock().failed_at = Some(self.groups.clock.now_millis());
+            return;
+        };
+        let failed_at = self.known.lock().failed_at.take();
         let Some(session) = serving.map(|serving| serving.verdict.session) else {
             self.known.lock().started_at = None;
             return;
@@ -162,7 +178,9 @@ impl Record {
             Ok(Ok(Some((saved_session, at)))) if saved_session == session => Some(at),
             _ => None,
         };
-        let started_at = saved_at.unwrap_or(now);
+
+        // The deletes that a store has taken since it answers again are not late.
+        let started_at = saved_at.or(failed_at).unwrap_or(now);
         {
             // Several connections can get here at once, and all peers must learn the same time.
             let mut known = self.known.lock();
@@ -190,9 +208,26 @@ impl Record {
     fn shared_with(&self, site: &str, incidents: &Incidents) -> Incidents {
         let is_between =
             |down: &str, covering: &str, it: &Incident| it.site == down && it.covered_by.as_deref() == Some(covering);
-        let all =
-            incidents.all.iter().filter(|it| is_between(site, &self.site, it) || is_between(&self.site, site, it));
-        Incidents { all: all.cloned().collect(), ..Default::default() }
+        let mut buckets = None;
+        let mut all = Vec::new();
+        for it in &incidents.all {
+            let is_covered_by_either = it.covered_by.as_deref().is_some_and(|by| by == site || by == self.site);
+            if is_between(site, &self.site, it) || is_between(&self.site, site, it) {
+                all.push(it.clone());
+            } else if is_covered_by_either {
+                all.extend(for_third_site(it, buckets.get_or_insert_with(|| self.buckets_sent_to(site))));
+            }
+        }
+        Incidents { all, ..Default::default() }
+    }
+
+    fn buckets_sent_to(&self, site: &str) -> BTreeSet<String> {
+        let set = self.groups.links.applied();
+        let is_site = |peer: &str| set.peers.get(peer).is_some_and(|it| it.site_id == site);
+        set.links_of(&self.groups.site)
+            .filter(|(_, to)| is_site(&to.peer))
+            .map(|(rule, _)| rule.bucket.clone())
+            .collect()
     }
 
     async fn hear(&self, site: &str, incidents: &Incidents) -> Result<(), AdminError> {
@@ -269,6 +304,18 @@ impl Dial for Announcing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_third_site_learns_of_no_bucket_that_it_lacks() {
+        let names = |all: &[&str]| BTreeSet::from_iter(all.iter().copied().map(String::from));
+        let open = Incident { covered_buckets: names(&["a", "b"]), ..Incident::default() };
+        assert_eq!(for_third_site(&open, &names(&["a", "b", "c"])).as_ref(), Some(&open));
+        assert_eq!(for_third_site(&open, &names(&["a"])), None);
+
+        let closed = Incident { is_closed: true, ..open };
+        assert_eq!(for_third_site(&closed, &names(&["a"])).unwrap().covered_buckets, names(&["a"]));
+        assert_eq!(for_third_site(&closed, &names(&["c"])), None);
+    }
 
     #[test]
     fn the_golden_message_is_read_and_written() {

@@ -36,12 +36,12 @@ pub(super) struct Writes {
     searches: tokio::sync::Mutex<BTreeMap<(String, String), Search>>,
 }
 
-/// Returns when a client of another site than `site` last changed a version, up to the time `until`.
-fn written_elsewhere(version: &Version, site: &str, until: u64) -> Option<u64> {
+/// Returns when a client of one of the `selected` sites last changed a version, up to the time `until`.
+fn written_at(version: &Version, selected: impl Fn(&str) -> bool, until: u64) -> Option<u64> {
     let is_of_client = |birth: &&Birth| !birth.is_cover() && !version.is_expiry_marker();
     let created = version.birth.iter().filter(is_of_client).map(|birth| (&birth.order.origin, birth.order.hlc));
     let changes = created.chain(later_changes(version));
-    let elsewhere = changes.filter(|(origin, _)| origin.as_str() != site && !origin.is_lifecycle());
+    let elsewhere = changes.filter(|(origin, _)| selected(origin.as_str()) && !origin.is_lifecycle());
     elsewhere.map(|(_, hlc)| hlc.millis()).filter(|at| *at <= until).max()
 }
 
@@ -68,8 +68,14 @@ impl Writes {
         self.feed_ends.lock().iter().rfind(|(at, _)| at + SKEW_MAX_MILLIS <= millis).map(|(_, end)| end.clone())
     }
 
-    /// Whether a client of another site has written to the bucket between a delete and the return of its site.
-    pub async fn has_any_after(&self, store: &dyn Store, bucket: &str, delete: &UnsentDelete) -> Result<bool, Error> {
+    /// Whether a client of another site has written to the bucket between a delete and the return of its site. `own` is this site's ID.
+    pub async fn has_any_after(
+        &self,
+        store: &dyn Store,
+        own: &str,
+        bucket: &str,
+        delete: &UnsentDelete,
+    ) -> Result<bool, Error> {
         let UnsentDelete { site, hlc, started_at, heard_at, missing_since } = delete;
         let begin = || Search {
             started_at: *started_at,
@@ -99,8 +105,12 @@ impl Writes {
             let batch = timeout(STORE_TIMEOUT, store.changes(bucket, search.cursor.as_ref(), BATCH)).await;
             let batch =
                 batch.map_err(|_| Error::unavailable(format!("the change feed of bucket {bucket} is stalled")))??;
-            let dates = batch.events.iter().filter_map(|event| written_elsewhere(&event.version, site, *heard_at));
-            search.latest = search.latest.max(dates.max());
+            for event in &batch.events {
+                // A third site's write that came only after the start may follow the delete there. If not, that site covers it.
+                let came_in_time = event.pending_since <= *started_at;
+                let counts = |origin: &str| origin == own || (came_in_time && origin != site.as_str());
+                search.latest = search.latest.max(written_at(&event.version, counts, *heard_at));
+            }
             search.cursor = Some(batch.cursor);
             search.batches += 1;
         }
