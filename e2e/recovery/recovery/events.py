@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from harness.expect import Failure, expect, wait
 
-from . import checks, clients, group, lifecycle
+from . import checks, clients, group, late, lifecycle
 from .clients import DOCUMENTS, EVERYTHING, SCRATCH, WRITES
 from .model import WINDOW_DAYS
 from .sites import Site
@@ -32,6 +32,7 @@ def cut(world: World) -> None:
             site.kill()
             site.start()
     checks.probe(world, site)
+    late.accept_deletes(world, site)
 
 
 def kill(world: World) -> None:
@@ -42,6 +43,7 @@ def kill(world: World) -> None:
     clients.work(world, world.members_without(site), WRITES)
     site.start()
     checks.probe(world, site)
+    late.accept_deletes(world, site)
 
 
 def long_outage(world: World) -> None:
