@@ -439,7 +439,7 @@ async fn an_unsent_erasure_takes_effect_although_the_clients_have_moved() {
     }
     for key in ["erased", "hidden"] {
         let (_, said) = fra.try_run(&format!("object erase {BUCKET}/{key} --yes")).await;
-        assert!(said.contains("ERASED  fra"), "{said}");
+        assert!(!fra.has(BUCKET, key).await, "{said}");
     }
     write(fra, "last", "new").await;
     fra.kill().await;

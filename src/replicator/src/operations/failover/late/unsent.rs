@@ -18,7 +18,7 @@ use isthmus_journal::Journal;
 use isthmus_peer::channel::SiteChannel;
 use isthmus_peer::client::Dial;
 use parking_lot::Mutex;
-use record::{Announcing, Record};
+use record::{Announcing, Record, Start};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_model::version::{
@@ -159,7 +159,7 @@ impl Unsent {
             return;
         }
 
-        let mut timed = BTreeSet::new();
+        let mut timed = BTreeSet::<(String, String)>::new();
         for peer in self.received.all() {
             let buckets = peer.buckets.into_iter().filter(|it| it.until.is_some());
             timed.extend(buckets.map(|it| (peer.site.clone(), it.bucket)));
@@ -195,8 +195,9 @@ impl Unsent {
     pub fn delete_in(&self, bucket: &str, version: &Version) -> Option<UnsentDelete> {
         let (origin, hlc) = client_delete(version)?;
         let site = origin.as_str();
-        let (started_at, heard_at) = self.record.start_of(site)?;
-        if hlc.millis() >= started_at || is_canary(bucket) || self.store().external().is_some() {
+        let Start { first_at, last_at: started_at, heard_at } = self.record.start_of(site)?;
+        let is_of_earlier_run = (first_at..started_at).contains(&hlc.millis());
+        if !is_of_earlier_run || is_canary(bucket) || self.store().external().is_some() {
             return None;
         }
 

@@ -24,6 +24,8 @@ const TOPIC: &str = "unsent";
 /// The subjects in the journal. The second has the store's session, and when a replicator first saw it.
 const INCIDENTS: &str = "unforced-incidents";
 const START: &str = "store-start";
+/// The subject with the time at which the site first ran a release that announces its starts.
+const FIRST_START: &str = "first-announced-start";
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the store or the journal may delay a new connection.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +38,18 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 struct Message {
     /// When the sender's store last started, in Unix milliseconds. An external store has no such time.
     started_at: Option<u64>,
+    /// The sender's deletes before this time are never late, because an earlier release has acknowledged them.
+    first_started_at: u64,
     incidents: Incidents,
+}
+
+/// What a peer has said about its starts, in Unix milliseconds.
+#[derive(Clone, Copy)]
+pub(super) struct Start {
+    pub first_at: u64,
+    pub last_at: u64,
+    /// When this process learned of the last start, by its own clock.
+    pub heard_at: u64,
 }
 
 #[derive(Default)]
@@ -49,8 +62,9 @@ struct Known {
     started_at: Option<u64>,
     /// When the store last failed to answer, unless it has answered since.
     failed_at: Option<u64>,
-    /// By site ID, when each peer has started and when this process learned of that.
-    starts: BTreeMap<String, (u64, u64)>,
+    first_started_at: Option<u64>,
+    /// The starts of each peer, by site ID.
+    starts: BTreeMap<String, Start>,
     /// By site ID, the last message that each peer has answered on its present connection.
     told: BTreeMap<String, Message>,
 }
@@ -101,8 +115,7 @@ impl Record {
         self.known.lock().incidents.clone()
     }
 
-    /// Returns when a peer has last started, and when this process learned of that.
-    pub fn start_of(&self, site: &str) -> Option<(u64, u64)> {
+    pub fn start_of(&self, site: &str) -> Option<Start> {
         self.known.lock().starts.get(site).copied()
     }
 
@@ -157,6 +170,9 @@ impl Record {
 
     /// Finds out when the store has started. A restart of the replicator alone moves no clients, and so does not count.
     async fn refresh_start(&self) {
+        // Until this succeeds, all earlier deletes can be late.
+        _ = timeout(PEER_TIMEOUT, self.load_first_start()).await;
+
         let Ok(Ok(serving)) = timeout(LOCAL_TIMEOUT, self.groups.store.serving(None)).await else {
             self.known.lock().failed_at = Some(self.groups.clock.now_millis());
             return;
@@ -192,6 +208,26 @@ impl Record {
         if saved_at.is_none() {
             _ = timeout(LOCAL_TIMEOUT, self.write(START, &(session, started_at))).await;
         }
+    }
+
+    async fn load_first_start(&self) -> Result<(), AdminError> {
+        let is_known = self.known.lock().first_started_at.is_some();
+        if is_known || self.groups.store.external().is_some() {
+            return Ok(());
+        }
+        let now = self.groups.clock.now_millis();
+        let saved = self.read::<u64>(FIRST_START).await?;
+        if saved.is_none() {
+            self.write(FIRST_START, &now).await?;
+        }
+        self.known.lock().first_started_at = Some(saved.unwrap_or(now));
+        Ok(())
+    }
+
+    /// Returns a message that names this site's starts.
+    fn message(&self, incidents: Incidents) -> Message {
+        let known = self.known.lock();
+        Message { started_at: known.started_at, first_started_at: known.first_started_at.unwrap_or(0), incidents }
     }
 
     async fn read<T: DeserializeOwned>(&self, subject: &str) -> Result<Option<T>, AdminError> {
@@ -246,19 +282,20 @@ impl Record {
     }
 
     async fn answer(&self, site: &str, message: Message) -> Result<Incidents, CallError> {
-        if let Some(started_at) = message.started_at
-            && self.start_of(site).is_none_or(|(known, _)| known != started_at)
-        {
-            let now = self.groups.clock.now_millis();
-            self.known.lock().starts.insert(site.into(), (started_at, now));
+        if let Some(last_at) = message.started_at {
+            let same = self.start_of(site).filter(|known| known.last_at == last_at);
+            let heard_at = same.map_or_else(|| self.groups.clock.now_millis(), |known| known.heard_at);
+            self.known
+                .lock()
+                .starts
+                .insert(site.into(), Start { first_at: message.first_started_at, last_at, heard_at });
         }
         self.hear(site, &message.incidents).await.map_err(|error| CallError::Unavailable(error.to_string()))?;
         Ok(self.shared_with(site, &self.incidents()))
     }
 
     async fn tell(&self, peer: &str, site: &str) {
-        let started_at = self.known.lock().started_at;
-        let message = Message { started_at, incidents: self.shared_with(site, &self.incidents()) };
+        let message = self.message(self.shared_with(site, &self.incidents()));
         let is_told = self.known.lock().told.get(site) == Some(&message);
         if is_told || message == Message::default() {
             return;
@@ -277,9 +314,8 @@ impl Record {
     /// Names this site's start on a new connection. A peer that does not answer is told again in the next pass.
     async fn announce(&self, site: &str, connection: &Connection) {
         self.refresh_start().await;
-        let started_at = self.known.lock().started_at;
-        if started_at.is_some() {
-            let message = Message { started_at, ..Message::default() };
+        let message = self.message(Incidents::default());
+        if message.started_at.is_some() {
             _ = call_on::<Message, Incidents>(connection, TOPIC, &message, PEER_TIMEOUT).await;
         }
         self.known.lock().told.remove(site);
@@ -320,7 +356,8 @@ mod tests {
     #[test]
     fn the_golden_message_is_read_and_written() {
         let golden = concat!(
-            r#"{"started_at":20,"incidents":{"all":[{"site":"fra","forced_at":20,"missing_since":9,"returned_at":20,"#,
+            r#"{"started_at":20,"first_started_at":5,"#,
+            r#""incidents":{"all":[{"site":"fra","forced_at":20,"missing_since":9,"returned_at":20,"#,
             r#""is_shared":false,"undone":[],"dismissed":[],"tally":null,"is_closed":false,"#,
             r#""covered_by":"ams","covered_buckets":["photos"]}],"marks_covers_since":{}}}"#
         );
