@@ -274,3 +274,15 @@ async fn a_live_drill_whose_driver_is_killed_ends_at_both_sites_and_leaves_no_ob
     }
     fleet.no_alarm();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_live_drill_is_refused_while_the_link_back_is_suspended() {
+    let fleet = sites().await;
+    let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
+    harness::ended(&ams.cli(&["rule", "suspend", "orders-a"]).await, 0);
+
+    let (code, text) = ended(fra, &[&LIVE[..], &["--duration", "1s"]].concat()).await;
+    assert!(code != 0 && text.contains("rule orders-a at site ams is suspended"), "{text}");
+    assert!(held(fra, "a/isthmus-drill/").await.is_empty());
+}

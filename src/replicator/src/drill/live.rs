@@ -104,7 +104,11 @@ pub(super) fn links_back(site: &DrillSite, peer: &str, peer_links: &[LiveLink]) 
                 view.rule.bucket == there.to && view.destination.bucket == there.from && view.rule.filter.meets(&filter)
             })
     };
-    site.links.views().values().filter(leads_back).map(|view| own_link(site, view)).collect()
+    let checked = |view: &LinkView| {
+        check_drillable(site, view).map_err(|why| anyhow!("rule {} at site {} {why}", view.rule.name, site.site_id))?;
+        own_link(site, view)
+    };
+    site.links.views().values().filter(leads_back).map(checked).collect()
 }
 
 /// Checks that a rule works as it should and would replicate the drill's own objects.
