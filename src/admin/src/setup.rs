@@ -29,6 +29,7 @@ pub mod requests;
 mod resources;
 pub mod rules;
 pub mod site_replication;
+mod standbys;
 pub mod users;
 
 use error::Error;

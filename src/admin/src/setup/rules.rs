@@ -13,6 +13,7 @@ use super::replication::terms::ReplicationTerms;
 use super::resources::documents::Mode;
 use super::resources::stored::{Inventory, RULE, StoredResource, add_grant};
 use super::site_replication::SiteRequest;
+use super::standbys;
 use isthmus_report::resources::{ResourceReport, RuleOutcome, RuleRequest};
 use isthmus_rule::Rule;
 use isthmus_support::words::printable;
@@ -152,6 +153,7 @@ impl RuleEditor<'_> {
                 )));
             }
         }
+        Box::pin(standbys::check_rule_removal(self.local, &[name.to_owned()])).await?;
         // A pending consent would let the peer bring the rule back.
         if let Some(rule) = self.local.rules.borrow().rules.get(name) {
             for destination in &rule.destinations {

@@ -20,6 +20,7 @@ pub use introductions::Introductions;
 use super::LocalSite;
 use super::error::Error;
 use super::resources::stored::{Inventory, RULE, StoredResource, manifest};
+use super::standbys;
 use isthmus_report::Kind;
 use isthmus_report::capability::Capability;
 use isthmus_rule::days::window_days;
@@ -381,6 +382,7 @@ impl SiteReplication<'_> {
         if groups.is_empty() {
             return Err(Error::NotFound(format!("this site has no {KIND}")));
         }
+        Box::pin(standbys::check_stop(self.local, peers)).await?;
         let mut stored = Vec::new();
         for group in &groups {
             let resource = self.stored_group(&group.name).await?;

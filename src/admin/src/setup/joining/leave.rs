@@ -4,6 +4,7 @@ use super::Joining;
 use crate::setup::error::Error;
 use crate::setup::message::{Answer, Question};
 use crate::setup::requests::LeaveReport;
+use crate::setup::standbys;
 use isthmus_rule::PeerDoc;
 use storage_core::durable;
 
@@ -20,6 +21,7 @@ impl Joining<'_> {
             found => found?,
         };
         self.local.documents.check_removal(peer).await.map_err(Error::Resources)?;
+        Box::pin(standbys::check_peer_removal(self.local, &doc)).await?;
         self.local.site_replication().record_removal(&doc.site_id).await?;
         // The peer may be removing this site at the same time.
         drop(turn);

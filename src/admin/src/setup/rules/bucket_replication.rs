@@ -11,6 +11,7 @@ use crate::setup::replication::half::Half;
 use crate::setup::replication::terms::ReplicationTerms;
 use crate::setup::resources::documents::{RuleChange, free_name};
 use crate::setup::resources::stored::{RULE, StoredResource, merge};
+use crate::setup::standbys;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::post;
@@ -102,6 +103,9 @@ async fn replace(local: &LocalSite, wanted: WantedRules) -> Result<Vec<String>, 
     let planned: Vec<Planned> =
         all.into_iter().zip(&ignored).filter(|(_, is_ignored)| !**is_ignored).map(|(rule, _)| rule).collect();
     check_overlaps(&planned)?;
+    let ending = old.iter().filter(|old| !planned.iter().any(|new| new.has_destination_of(old)));
+    let ending = Vec::from_iter(ending.map(|old| old.name.clone()));
+    Box::pin(standbys::check_rule_removal(local, &ending)).await?;
     if taken.len() + planned.len() > RULES_MAX + old.len() {
         return Err(Error::Conflict(format!("the limit of {RULES_MAX} rules is reached; remove a rule first")));
     }
