@@ -4,6 +4,7 @@ mod emergencies;
 mod events;
 mod forced;
 mod late;
+mod members;
 mod planned;
 mod simulation;
 mod situations;
@@ -153,11 +154,11 @@ async fn a_standby_replicates_and_stays_fenced_after_a_restart_and_a_wipe() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn the_command_that_a_peer_is_told_to_run_has_this_sites_options() {
+async fn the_command_that_a_peer_is_told_to_run_has_this_sites_buckets() {
     let sites = pair([Layout::OneProcess; 2], json!({})).await;
     let [fra, _] = sites.first();
-    fra.run("failover allow ams --confirm-start", 0).await;
-    let command = "run there: isthmus failover allow fra --include '*' --confirm-start";
+    fra.run("failover allow ams --exclude scratch", 0).await;
+    let command = "run there: isthmus failover allow fra --include '*' --exclude 'scratch'";
     for asking in ["failover status", "failover switch ams"] {
         fra.until_prints(asking, &[command]).await;
     }

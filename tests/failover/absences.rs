@@ -22,7 +22,7 @@ async fn confirming(layout: Layout) -> Sites {
     let sites = Sites::start_as(&[layout, Layout::OneProcess]).await;
     sites.replicate_all().await;
     let [fra, ams] = sites.first();
-    prepare(fra, ams, "--confirm-start").await;
+    prepare(fra, ams, "").await;
     sites.switch(fra, "fra").await;
     until_role(ams, "standby").await;
     sites

@@ -37,7 +37,7 @@ async fn statuses(site: &Site) -> [u16; 3] {
 async fn a_restarted_site_waits_for_a_confirmation_while_the_standby_serves_reads() {
     let sites = Sites::replicated(2).await;
     let [fra, ams] = sites.first();
-    prepare(fra, ams, "--confirm-start").await;
+    prepare(fra, ams, "").await;
     sites.switch(fra, "fra").await;
     until_received(ams).await;
     until_health(ams, "read", "Standby").await;
@@ -45,7 +45,7 @@ async fn a_restarted_site_waits_for_a_confirmation_while_the_standby_serves_read
     fra.kill().await;
     sites.isolate(fra);
     fra.start().await;
-    // The write is held for longer than a site without the option waits.
+    // The write is held for longer than a site waits that needs no confirmation.
     assert!(!try_put(&once(fra), "refused").await);
     // Had the site been replaced, any of its objects could be a late write.
     assert_eq!(statuses(fra).await, [503, 503, 503]);
@@ -69,7 +69,8 @@ async fn a_site_that_is_behind_denies_no_key_even_after_its_peer_has_stopped() {
     let [fra, ams] = sites.first();
     fra.share(&["ams"], json!({"template": {"bandwidthLimit": "16Ki"}}));
     ams.share(&["fra"], json!({}));
-    prepare(fra, ams, "").await;
+    // With this choice, a site that restarts alone serves what it has while all sites are active.
+    prepare(fra, ams, "--no-confirm-start").await;
     ams.kill().await;
     for number in 0..4 {
         let data = Vec::from_iter((0..1 << 16).flat_map(|_| storage_drive::entropy::id().into_bytes()));
@@ -168,8 +169,8 @@ async fn a_site_that_joins_inherits_the_role_or_is_reported() {
 async fn two_sites_that_were_lost_together_do_not_confirm_each_other() {
     let sites = Sites::replicated(3).await;
     let [fra, ams, waw] = sites.first();
-    prepare(fra, ams, "--confirm-start").await;
-    waw.run("failover allow --confirm-start", 0).await;
+    prepare(fra, ams, "").await;
+    waw.run("failover allow", 0).await;
     sites.switch(fra, "fra").await;
     tokio::join!(fra.kill(), waw.kill());
     ams.run("failover force --lost fra --lost waw", 0).await;

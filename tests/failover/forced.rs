@@ -89,11 +89,7 @@ async fn a_removed_member_steps_down_when_it_returns_and_refusals_name_their_cau
         site.run("failover allow", 0).await;
     }
     sites.switch(fra, "fra").await;
-    ams.until_prints(
-        "failover plan waw",
-        &["run this command at fra", "each site: isthmus failover allow --confirm-start\n"],
-    )
-    .await;
+    ams.until_prints("failover plan waw", &["run this command at fra", "each site: isthmus failover allow\n"]).await;
 
     fra.kill().await;
     assert_contains(&ams.run_failing("failover switch ams").await, &["run at ams: isthmus failover force --lost fra"]);
@@ -114,6 +110,12 @@ async fn a_removed_member_steps_down_when_it_returns_and_refusals_name_their_cau
     ams.until_prints("status", &["PeerLostData"]).await;
     let (_, text) = ams.try_run("failover switch waw --timeout 2s").await;
     assert!(!text.contains("suspended"), "{text}");
+}
+
+/// Does what the status asks for after a start without the other member.
+async fn confirm(site: &Site) {
+    site.until_prints("failover status", &["`isthmus failover confirm`"]).await;
+    site.run("failover confirm", 0).await;
 }
 
 async fn creates(site: &Site, key: &str) -> bool {
@@ -142,6 +144,7 @@ async fn one_command_restores_the_writes_of_a_synchronous_pair_and_failback_its_
 
     fra.kill().await;
     ams.restart().await;
+    confirm(ams).await;
     until_role(ams, "active").await;
     until_write_probe(ams, 503).await;
     assert!(!try_put(&once(ams), "alone").await);
@@ -162,6 +165,7 @@ async fn one_command_restores_the_writes_of_a_synchronous_pair_and_failback_its_
     fra.kill().await;
     assert!(try_put(&once(ams), "maintenance").await && creates(ams, "third-lock").await);
     ams.restart().await;
+    confirm(ams).await;
     wait::until("it decides again without fra", async || creates(ams, "fourth-lock").await).await;
     assert!(!creates(ams, "third-lock").await);
 }

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 async fn with_active_fra() -> Sites {
     let sites = Sites::replicated(2).await;
     let [fra, ams] = sites.first();
-    prepare(fra, ams, "--confirm-start").await;
+    prepare(fra, ams, "").await;
     sites.switch(fra, "fra").await;
     until_role(ams, "standby").await;
     sites
@@ -79,11 +79,9 @@ async fn a_standby_that_cannot_connect_refuses_to_force_and_switches_instead() {
 async fn an_active_site_that_a_third_member_hears_is_not_lost() {
     let sites = Sites::replicated(3).await;
     let [fra, ams, waw] = sites.first();
-    prepare(fra, ams, "--confirm-start").await;
+    prepare(fra, ams, "").await;
     waw.run("failover allow", 0).await;
     sites.switch(fra, "fra").await;
-    fra.until_exits("failover status", 1, "run at waw: `isthmus failover allow --confirm-start`").await;
-    waw.run("failover allow --confirm-start", 0).await;
     fra.until_succeeds("failover status").await;
 
     sites.partition(fra, ams);

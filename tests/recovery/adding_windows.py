@@ -124,11 +124,15 @@ def unpack(root: Path) -> list[str]:
     return [name for name in ("fra", "ams") if (root / name).exists()]
 
 
+def confirm(site: Site) -> None:
+    for group in set(re.findall(r"group ([\w-]+):", site.run("failover status", check=False))):
+        site.run(f"failover confirm --group {group}", check=False)
+
+
 def resume(sites: list[Site]) -> None:
     """Does what sites wait for that were stopped while they were active, or while a link was held."""
     for site in sites:
-        for group in set(re.findall(r"group ([\w-]+):", site.run("failover status", check=False))):
-            site.run(f"failover confirm --group {group}", check=False)
+        confirm(site)
         for link in site.report("status")["links"]:
             if link["suspended"]:
                 site.run(f"rule resume {link['rule']}", check=False)
@@ -154,8 +158,6 @@ def start_copy(source: Path, names: list[str], target: Path, clock: Clock) -> li
     # A site whose peer has several nodes runs without it, and must accept writes.
     if names == ["ams"] and sites[0].run("failover status", check=False).startswith("STANDBY"):
         sites[0].succeeds("failover force --lost fra")
-        # Each step of the clock would count as a pause, after which the role must be confirmed.
-        sites[0].succeeds("failover allow --no-confirm-start")
     return sites
 
 
@@ -225,6 +227,9 @@ def main(root: Path) -> None:
     def has_scanned() -> bool:
         clock.elapse(SCAN_SECONDS)
         time.sleep(1)
+        # Each step of the clock counts as a pause, after which no member confirms the role of a site that runs alone.
+        for site in sites + controls if len(names) == 1 else []:
+            confirm(site)
         return all(set(count_canaries(site).values()) == {1} for site in sites)
 
     def has_kept_all() -> None:

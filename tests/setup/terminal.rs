@@ -162,7 +162,7 @@ async fn one_command_excludes_a_bucket_which_keeps_its_window_and_delays_no_swit
     let root = dir.path();
     let (fra, _ams) = two_sites(root).await;
     for site in ["fra", "ams"] {
-        said(root, &format!("failover allow --confirm-start --site {site}"), 0);
+        said(root, &format!("failover allow --site {site}"), 0);
     }
     said(root, "replicate --all --recovery-window 30d --site fra", 0);
     said(root, "replicate scratch --exclude scratch --site fra", 64);

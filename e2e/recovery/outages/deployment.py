@@ -57,7 +57,7 @@ class Deployment:
         for site in self.sites:
             if self.way is JOIN:
                 site.do(f"replicate --all --with {self.others(site)[0]} --read-from-peers --no-wait")
-            site.do(f"failover allow {' '.join(map(str, self.others(site)))} --confirm-start")
+            site.do(f"failover allow {' '.join(map(str, self.others(site)))}")
         switch(first, first)
 
     def others(self, site: Site) -> list[Site]:

@@ -175,7 +175,7 @@ def copied(deployment: Deployment, operator: Operator) -> None:
 
 
 def unconfirmed_standby(deployment: Deployment, operator: Operator) -> None:
-    """A standby lacks confirmed starts. The printed remedy must give them to it, and take them from nobody."""
+    """A standby turns confirmed starts off, which must have no effect while one site is active."""
     standby = deployment.random.choice(deployment.others(deployment.active()))
     standby.do("failover allow --no-confirm-start")
 

@@ -311,7 +311,7 @@ fn repairs(links: &[Link], peer: &str, is_up: bool, format: Format) -> Vec<Strin
 
 fn switch_steps(site: &str, peer: &str) -> [String; 4] {
     [
-        "if there is no failover group yet, at each site: isthmus failover allow --confirm-start".into(),
+        "if there is no failover group yet, at each site: isthmus failover allow".into(),
         format!(
             "isthmus failover switch {peer}; if this site is already lost, at {peer}: isthmus failover force --lost {site}"
         ),

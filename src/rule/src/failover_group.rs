@@ -85,9 +85,9 @@ impl DeclaredGroup {
         }
     }
 
-    /// Whether the site's role needs a confirmation after each start.
+    /// Whether the site's role needs a confirmation after each start even while all sites are active.
     pub fn confirms_start(&self) -> bool {
-        self.spec.confirm_start.as_ref().is_some_and(is_on)
+        self.spec.confirm_start.as_ref().is_none_or(is_on)
     }
 
     /// Returns the switch that the resource asks for in this term.

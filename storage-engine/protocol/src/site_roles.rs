@@ -7,6 +7,6 @@ mod machine;
 mod state;
 
 pub use incidents::{Incident, Incidents, Selection, Tally, later_changes};
-pub use local::{Amendment, Local, Locals};
+pub use local::{Amendment, Joined, Local, Locals};
 pub use machine::{Event, Plan, Refusal, Remedy};
 pub use state::{Consent, EndedSwitch, FailoverTerm, Group, Outage, Patterns, Role, Switch};

@@ -155,7 +155,7 @@ async fn a_new_site_replaces_a_destroyed_one() {
     reader.finish().await;
     reader.assert_printed("To replace a lost fra, create the new site with --new-store");
     assert!(reader.output.contains(" --all --read-from-peers"), "{}", reader.output);
-    reader.shell("grep -r 'readFromPeers: Enabled' fra/rules && grep -r 'confirmStart: Enabled' fra/rules", 0).await;
+    reader.shell("grep -r 'readFromPeers: Enabled' fra/rules && grep -r 'kind: FailoverGroup' fra/rules", 0).await;
     reader.kill("ams");
     endpoint.assert_serves(&["cat.jpg", "owl.jpg"]).await;
 }

@@ -461,7 +461,7 @@ fn failover() -> Vec<Route> {
             .optional::<String>("fence", "For an external store, LoadBalancer or BucketPolicy. Default: unchanged.")
             .optional::<bool>(
                 "confirm_start",
-                "Wait after each start until the role is confirmed. Default: unchanged.",
+                "Wait after each start until the role is confirmed, even while all sites are active. Default: unchanged.",
             ),
         Route::new(api::DENY_FAILOVER, "DenyFailover", CONSENT)
             .about("Remove a FailoverGroup whose sites are all active.")

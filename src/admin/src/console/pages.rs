@@ -97,6 +97,7 @@ pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Resu
         "/sites/stop" => site_replication::stop(visit).boxed(),
         "/sites/join" => site_replication::join(visit).boxed(),
         "/failover/allow" => failover::allow(visit).boxed(),
+        "/failover/deny" => failover::deny(visit).boxed(),
         "/failover/confirm" => failover::confirm(visit).boxed(),
         "/failover/switch" => failover::switch(visit).boxed(),
         "/failover/force" => failover::force(visit).boxed(),

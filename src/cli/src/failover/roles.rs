@@ -39,11 +39,11 @@ pub(crate) enum RoleCommand {
         /// Leave out these buckets or patterns.
         #[arg(long, value_name = "PATTERN")]
         exclude: Vec<String>,
-        /// Resume the active role after a start only once all members answer, or `failover confirm` is run. A site that was
-        /// replaced then cannot become active again, but a lone survivor needs that command after each restart.
+        /// Take clients after a start only once all members answer, or `failover confirm` is run. This is the default.
         #[arg(long)]
         confirm_start: bool,
-        /// Resume the saved role 4 s after a start, even if no member answers.
+        /// While all sites are active, take clients 4 s after a start even if no member answers. A site that was replaced by
+        /// force can then be a second active site. This has no effect while one site is active.
         #[arg(long, conflicts_with = "confirm_start")]
         no_confirm_start: bool,
         /// Keep clients away from a standby on an external store only by a load balancer, or also by editing bucket policies.
@@ -136,6 +136,9 @@ impl RoleCommand {
                 query.extend(fence.as_deref().map(|fence| ("fence", fence)));
                 let place =
                     call(&request.socket, api::ALLOW_FAILOVER).query(&query).within(START_TIMEOUT).send().await?;
+                if no_confirm_start {
+                    eprintln!("NOTE  --no-confirm-start applies only while all sites are active");
+                }
                 let peers = find(&request, &group).await?.unwrap_or_default().peers.join(", ");
                 Ok(output::done(request.output, &format!("{peers} may switch the roles of group {group} ({place})")))
             }

@@ -9,12 +9,14 @@ mod contacts;
 mod driver;
 mod fencing;
 mod groups;
+mod joining;
 mod late;
 mod membership;
 mod obstacles;
 mod peers;
 mod reconciling;
 mod scanning;
+mod stopped;
 mod votes;
 
 pub(crate) use groups::Groups;
@@ -144,7 +146,9 @@ impl Failover {
 
     /// Lets this site serve clients with the role and the data that it has. The members that answer are heard first.
     pub async fn confirm(&self, name: &str) -> Result<GroupReport, AdminError> {
-        let members = self.groups.current(name).await?.consent.peers;
+        // A read-only store cannot save a changed resource, but a confirmation still lets it serve reads.
+        let members =
+            self.groups.current(name).await.or_else(|error| self.groups.get(name).ok_or(error))?.consent.peers;
         let asking = Vec::from_iter(members.iter().map(|site| self.peers.exchange(name, site, Ask::Nothing)));
         join_all(asking).await;
         tracing::warn!(group = name, "An operator has confirmed this site's role and data.");
@@ -233,13 +237,14 @@ impl Failover {
     async fn answer(
         &self,
         site: &str,
-        Message { group: name, state, ask, skipped, status, incidents }: Message,
+        Message { group: name, state, ask, skipped, status, incidents, invites }: Message,
     ) -> Result<Reply, AdminError> {
         if state.site != site {
             return Err(AdminError::Denied("the message carries the state of another site".into()));
         }
         let is_member = self.groups.get(&name).is_some_and(|own| own.consent.peers.contains(site));
-        if !is_member && !self.groups.inherit(&name, &state).await? {
+        let has_joined = (invites || !is_member) && Box::pin(self.groups.inherit(&name, &state, invites)).await?;
+        if !is_member && !has_joined {
             match self.groups.current(&name).await {
                 Ok(own) if own.consent.peers.contains(site) => {}
                 // A site outside the group has no vote, but learns the term and its outages. Otherwise it would keep its role,

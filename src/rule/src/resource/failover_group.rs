@@ -54,15 +54,17 @@ pub enum Fence {
 pub struct FailoverGroupSpec {
     /// The Site that this resource belongs to.
     pub site_ref: NameRef,
-    /// The Peers of all other members, each as `{name: ams}` or as a plain name.
+    /// The Peers of all other members, each as `{name: ams}` or as a plain name. A site that joins the site replication
+    /// without a FailoverGroup of its own becomes a member too.
     #[serde(deserialize_with = "peer_names")]
     #[schemars(schema_with = "peers_schema")]
     pub peers: Vec<String>,
     /// The buckets that switch together. A change takes effect only while all sites are active.
     #[serde(default)]
     pub buckets: Buckets,
-    /// Makes the site wait after each start until all members or `isthmus failover confirm` have confirmed its role. Otherwise it
-    /// waits for 4 s, and can become active although a forced failover has replaced it. Default: Disabled.
+    /// Makes the site wait after each start until all members or `isthmus failover confirm` have confirmed its role. Disabled
+    /// applies only while all sites are active: the site then waits for 4 s, and can accept writes although a forced failover has
+    /// replaced it. Default: Enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirm_start: Option<Switch>,
     /// What keeps clients away while a site on an external store is a standby: only a load balancer that follows the health URLs,

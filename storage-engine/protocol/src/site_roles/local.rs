@@ -8,7 +8,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Local {
-    /// Whether the site waits after each start or long pause until the members or an operator have confirmed its role.
+    /// Whether the role needs a confirmation even while all sites are active. See [`Local::needs_confirmation`].
     pub confirms_start: bool,
     /// The members that had a backlog for this site when it came back, and have not delivered it yet.
     pub owing: BTreeSet<String>,
@@ -29,6 +29,24 @@ pub struct Local {
     /// This site's copy of the group's incidents. The role machine does not read it, and the replicators exchange it.
     #[serde(skip_serializing_if = "Incidents::is_empty")]
     pub incidents: Incidents,
+    #[serde(skip_serializing_if = "Joined::is_empty")]
+    pub joined: Joined,
+}
+
+/// The membership that follows from site replication, and that no FailoverGroup of this site states.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Joined {
+    /// The IDs of the members that this site's resource does not list.
+    pub members: BTreeSet<String>,
+    /// Whether this site is such a member itself. It then keeps the group without a resource, even while all sites are active.
+    pub is_invited: bool,
+}
+
+impl Joined {
+    fn is_empty(&self) -> bool {
+        *self == Joined::default()
+    }
 }
 
 /// The [`Local`] state of each group.
@@ -37,7 +55,7 @@ pub type Locals = BTreeMap<String, Local>;
 /// A replicator's change to the [`Local`] states. Repeating one is harmless.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Amendment {
-    /// Names all groups whose role needs a confirmation after a start.
+    /// Names all groups whose role needs a confirmation after a start even while all sites are active.
     ConfirmStart(BTreeSet<String>),
     /// Says of some sites whether they owe this one a backlog.
     Owing(BTreeMap<String, bool>),
@@ -53,6 +71,8 @@ pub enum Amendment {
     Answered { group: String, site: String, pause: u64 },
     /// Merges what a peer or an operator has said about late writes, unless the result would be too large.
     Incidents { group: String, incidents: Incidents },
+    /// Replaces the record of the members that have joined without a resource.
+    Joined { group: String, joined: Joined },
 }
 
 impl Local {
@@ -76,8 +96,15 @@ impl Local {
                     self.incidents = merged;
                 }
             }
+            Amendment::Joined { group, joined } if group == name => self.joined.clone_from(joined),
             _ => {}
         }
+    }
+
+    /// Whether the site waits after each start or long pause until the members or an operator have confirmed its role. No
+    /// setting turns that off while the group has a single active site.
+    pub fn needs_confirmation(&self, own: &Group) -> bool {
+        self.confirms_start || own.has_roles()
     }
 
     /// Keeps a term that was forced elsewhere from fencing buckets to which this site has not consented.
@@ -100,7 +127,7 @@ impl Local {
     /// Whether a site that was absent was not replaced meanwhile, now that it has `heard` these sites. Any member can have
     /// forced a failover without the knowledge of the others, except one that a failover has already gone without.
     pub fn is_confirmed_by(&self, heard: &BTreeSet<String>, own: &Group) -> bool {
-        if !self.confirms_start {
+        if !self.needs_confirmation(own) {
             return true;
         }
 

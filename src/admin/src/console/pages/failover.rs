@@ -29,8 +29,13 @@ pub fn values(group: &GroupReport) -> Json {
 }
 
 pub async fn allow(visit: &Visit<'_>) -> Result<Reply> {
-    visit.client.call(api::ALLOW_FAILOVER, &[("confirm_start", "true")]).await?;
+    visit.client.call(api::ALLOW_FAILOVER, &[]).await?;
     Ok(Reply::done("/failover", "Failovers are allowed here. Allow them at the other sites too."))
+}
+
+pub async fn deny(visit: &Visit<'_>) -> Result<Reply> {
+    visit.client.call(api::DENY_FAILOVER, &[("group", visit.params.required("group")?)]).await?;
+    Ok(Reply::done("/failover", "This site has withdrawn its consent."))
 }
 
 pub async fn confirm(visit: &Visit<'_>) -> Result<Reply> {

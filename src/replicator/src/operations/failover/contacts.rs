@@ -15,12 +15,15 @@ use tokio::time::Instant;
 pub(super) struct Status {
     /// Why the member would turn clients away even as the active site.
     pub obstacle: Option<GroupState>,
-    /// Whether the member confirms its starts (`--confirm-start`), or `None` if it has no FailoverGroup of its own.
+    /// Whether the member confirms its starts, or `None` if it has no FailoverGroup of its own.
     pub confirms_start: Option<bool>,
     /// The other members to which this member cannot connect.
     pub unreachable: BTreeSet<String>,
     /// The other members that this member hears from, and that have no obstacle.
     pub usable: BTreeSet<String>,
+    /// The other members with which this member has stopped the replication from the active site to a standby.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped: BTreeSet<String>,
 }
 
 /// A standby's request for a switch. It travels in a reply, because the standby cannot connect to the active site.
@@ -99,6 +102,11 @@ impl Contacts {
     /// Whether a member answers or calls.
     pub fn is_heard(&self, site: &str) -> bool {
         self.0.get(site).is_some_and(Contact::is_heard)
+    }
+
+    /// Whether the member `site` is heard, and says that it has stopped replicating with `other`.
+    pub fn has_stopped(&self, site: &str, other: &str) -> bool {
+        self.0.get(site).is_some_and(|contact| contact.is_heard() && contact.status.stopped.contains(other))
     }
 
     /// Returns for how long a member has neither answered nor called.

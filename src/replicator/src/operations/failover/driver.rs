@@ -4,18 +4,17 @@ use super::contacts::SwitchWish;
 use super::fencing::Roles;
 use super::obstacles::Obstacle;
 use super::peers::Ask;
-use super::{Failover, check_timeout, membership};
+use super::{Failover, check_timeout, membership, stopped};
 use crate::error::AdminError;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use isthmus_backend::external::PolicyFence;
 use isthmus_drill::is_canary;
-use isthmus_rule::site_replication::Member;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage_core::worker::Worker;
-use storage_object::site_roles::{Event, Group, Remedy, Switch};
+use storage_object::site_roles::{Event, Group, Remedy, Role, Switch};
 use tokio::time::{Instant, sleep};
 
 /// The pause between two looks at the store, and between two exchanges with a peer.
@@ -177,15 +176,44 @@ impl Failover {
         }
     }
 
-    /// Offers the roles to the peers that share the group's buckets without being members, and notes who does not take them.
+    /// Offers the group to the peers that share its buckets without being members. Admits those that take it, and notes who
+    /// does not, and with whom replication has stopped.
     async fn tell_outsiders(&self, name: &str) {
         while let Some(own) = self.groups.get(name).filter(|_| !is_canary(name)) {
-            let outsiders = membership::outsiders(&own, self.groups.sharing());
-            let asking = Vec::from_iter(outsiders.iter().map(|it| self.peers.keeps_writing(name, &own, &it.peer)));
-            let answers = join_all(asking).await;
-            let is_writer = |(it, writes): &(Member, bool)| *writes && self.votes.receives_from(&it.peer);
-            let writers = outsiders.into_iter().zip(answers).filter(is_writer).map(|(it, _)| it.peer).collect();
-            self.groups.note_second_writers(name, writers);
+            let has_active_site = own.term.active.is_some();
+            let invited = self.groups.invited(name, &own);
+            let mut outsiders = membership::outsiders(&own, self.groups.sharing());
+            outsiders.retain(|it| has_active_site || invited.contains(&it.site_id));
+            let asking = Vec::from_iter(
+                outsiders
+                    .iter()
+                    .map(|it| self.peers.tell_outsider(name, &own, &it.peer, invited.contains(&it.site_id))),
+            );
+            let replies = join_all(asking).await;
+
+            let mut writers = Vec::new();
+            let mut candidates = Vec::new();
+            for (outsider, reply) in outsiders.into_iter().zip(replies) {
+                let Some(reply) = reply else { continue };
+                let keeps_writing = reply.state.as_ref().is_none_or(|theirs| theirs.role(0) == Role::Active);
+                if has_active_site && keeps_writing && self.votes.receives_from(&outsider.peer) {
+                    writers.push(outsider.peer);
+                }
+
+                // A site with a FailoverGroup of its own is left out on purpose if this site's does not list it.
+                let has_resource = reply.status.confirms_start.is_some();
+                if invited.contains(&outsider.site_id) && !has_resource {
+                    let has_taken_it =
+                        |theirs: &Group| theirs.site == outsider.site_id && theirs.consent.peers.contains(&own.site);
+                    candidates.extend(reply.state.filter(has_taken_it));
+                }
+            }
+
+            let stopped = stopped::members(&self.groups.links.applied(), &self.groups.site, &own);
+            self.groups.note_replication(name, writers, stopped);
+            if let Err(error) = Box::pin(self.groups.admit(name, membership::admitted(&own, &candidates))).await {
+                tracing::debug!(group = name, %error, "Cannot add a site to the failover group; will retry.");
+            }
             self.groups.changed(name, &own, INTERVAL).await;
         }
     }

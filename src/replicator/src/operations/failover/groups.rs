@@ -1,8 +1,7 @@
 //! Applies the FailoverGroup resources to the store, and remembers what the store and the peers have said last.
 use super::contacts::{Contacts, Status, SwitchWish};
 use super::fencing::{Fencing, Roles};
-use super::obstacles::Options;
-use super::{membership, obstacles};
+use super::{obstacles, stopped};
 use crate::error::AdminError;
 use crate::monitoring::link_status::LinkStatus;
 use crate::monitoring::received::Receipts;
@@ -37,7 +36,13 @@ pub fn consents(snapshot: &Resources, site: &str) -> BTreeMap<String, Consent> {
 
 /// Tells a store about the groups before it serves clients. If it has lost its roles, it then waits for its peers.
 pub async fn declare_groups(store: &dyn Store, consents: BTreeMap<String, Consent>) -> Result<(), store::Error> {
-    for (group, consent) in consents {
+    if consents.is_empty() {
+        return Ok(());
+    }
+    let stored = store.failover(Request::List).await?.unwrap_or_default();
+    for (group, mut consent) in consents {
+        // The members that have joined without a resource must confirm this start too.
+        consent.peers.extend(stored.get(&group).into_iter().flat_map(|(own, _)| own.consent.peers.clone()));
         store.failover(Request::Step { group, event: Event::Configure { consent, is_new: false, loss: 0 } }).await?;
     }
     Ok(())
@@ -63,6 +68,8 @@ pub(super) struct Known {
     locals: Locals,
     /// The peers outside each group that accept writes to its buckets.
     second_writers: BTreeMap<String, Vec<String>>,
+    /// The members of each group with which this site's resources do not replicate as the roles need it.
+    stopped: BTreeMap<String, BTreeSet<String>>,
     /// The state at each peer that is heard, by group and site ID. It is `None` if the peer has not consented.
     peers: BTreeMap<(String, String), Option<Group>>,
     /// What is heard of the members of each group.
@@ -156,17 +163,14 @@ impl Groups {
         site_replication::members(&self.rules.borrow(), &self.site)
     }
 
-    /// Joins a peer's group that has an active site, unless a resource declares it here. Returns whether this site has joined.
-    pub(super) async fn inherit(&self, name: &str, theirs: &Group) -> Result<bool, AdminError> {
-        let is_outdated = self.known.borrow().own.get(name).is_some_and(|(own, _)| own.term > theirs.term);
-        let is_own = is_canary(name) || self.declared().iter().any(|group| group.name == name);
-        let consent = membership::inherited(theirs.buckets(), &self.sharing());
-        let joins = theirs.term.active.is_some() && !is_outdated && !is_own && consent.peers.contains(&theirs.site);
-        if joins {
-            let loss = self.refill.open_loss().unwrap_or(0);
-            self.step(name, Event::Configure { consent, is_new: false, loss }).await?;
-        }
-        Ok(joins)
+    /// Returns what only this site knows about a group, as the store has last said it.
+    pub(super) fn local<T: Default>(&self, name: &str, part: impl FnOnce(&Local) -> T) -> T {
+        self.known.borrow().locals.get(name).map(part).unwrap_or_default()
+    }
+
+    /// Returns the last known state of a group, even if it only remembers its term.
+    pub(super) fn stored(&self, name: &str) -> Option<Group> {
+        self.known.borrow().own.get(name).map(|(group, _)| group.clone())
     }
 
     /// Returns the buckets that this site's switch does not wait for.
@@ -186,7 +190,7 @@ impl Groups {
     }
 
     /// Returns the members whose stores cannot refuse writes by themselves.
-    fn fenceless(&self, own: &Group) -> BTreeSet<String> {
+    pub(super) fn fenceless(&self, own: &Group) -> BTreeSet<String> {
         let lacks = |peer: String| self.channel.lacks(&peer, Capability::Fencing);
         own.consent.peers.iter().filter(|site| self.peer_name(site).is_some_and(lacks)).cloned().collect()
     }
@@ -197,7 +201,7 @@ impl Groups {
 
     /// Returns the last known state of a group that is in use.
     pub(super) fn get(&self, name: &str) -> Option<Group> {
-        self.known.borrow().own.get(name).map(|(group, _)| group.clone()).filter(Group::is_in_use)
+        self.stored(name).filter(Group::is_in_use)
     }
 
     pub(super) fn is_active(&self, name: &str) -> bool {
@@ -343,6 +347,7 @@ impl Groups {
 
     /// Passes a peer's state of a group to the store, or the fact that it has none. Returns this site's new state.
     pub(super) async fn hear(&self, name: &str, site: &str, state: Option<Group>) -> Result<Group, AdminError> {
+        let state = state.filter(|theirs| !self.is_foreign(name, theirs));
         let event = state.clone().map_or_else(|| Event::NoGroupAt(site.into()), |state| Event::Hear(Box::new(state)));
         let own = self.step(name, event).await?;
         self.known.send_modify(|known| drop(known.peers.insert((name.into(), site.into()), state)));
@@ -392,12 +397,6 @@ impl Groups {
         }
     }
 
-    /// Returns the options with which `isthmus failover allow` makes a member as safe as this site.
-    pub(super) fn options_for(&self, name: &str, own: &Group, site: &str) -> Options {
-        let confirms_start = self.declared().iter().any(|group| group.name == name && group.confirms_start());
-        Options { confirms_start, needs_fence: self.fenceless(own).contains(site) }
-    }
-
     /// Updates the record of contacts with a group's members, without waking the tasks that watch the groups.
     fn note_contact(&self, name: &str, note: impl FnOnce(&mut Contacts)) {
         self.known.send_if_modified(|known| {
@@ -434,14 +433,22 @@ impl Groups {
 
     /// Returns what this site tells the members about itself.
     pub(super) fn status(&self, name: &str) -> Status {
-        let confirms_start = self.declared().iter().find(|it| it.name == name).map(DeclaredGroup::confirms_start);
+        let has_roles = self.get(name).is_some_and(|own| own.has_roles());
+        let confirms_start =
+            self.declared().iter().find(|it| it.name == name).map(|it| has_roles || it.confirms_start());
         let of_store = self.received.write_obstacle();
         let known = self.known.borrow();
         let obstacle = match known.store_error {
             Some(_) => Some(GroupState::ReadOnly),
             None => known.own_obstacle(name, of_store),
         };
-        Status { obstacle, confirms_start, ..known.contacts.get(name).map(Contacts::status).unwrap_or_default() }
+        let stopped = known.stopped.get(name).cloned().unwrap_or_default();
+        Status {
+            obstacle,
+            confirms_start,
+            stopped,
+            ..known.contacts.get(name).map(Contacts::status).unwrap_or_default()
+        }
     }
 
     /// Returns the pause of the store since which its role has not been confirmed.
@@ -466,8 +473,11 @@ impl Groups {
         (Instant::now() < expiry).then_some(wish)
     }
 
-    pub(super) fn note_second_writers(&self, name: &str, peers: Vec<String>) {
-        self.known.send_modify(|known| drop(known.second_writers.insert(name.into(), peers)));
+    pub(super) fn note_replication(&self, name: &str, second_writers: Vec<String>, stopped: BTreeSet<String>) {
+        self.known.send_modify(|known| {
+            known.second_writers.insert(name.into(), second_writers);
+            known.stopped.insert(name.into(), stopped);
+        });
     }
 
     pub(super) fn note_trouble(&self, name: &str, trouble: Option<String>) {
@@ -515,27 +525,13 @@ impl Groups {
         });
         let earlier = expected.clone();
         drop(expected);
-        let mut wanted = consents(&self.rules.borrow(), &self.site);
-        for (name, (group, _)) in &stored {
-            if !is_canary(name) {
-                let sharing = || if group.term.active.is_some() { self.sharing() } else { Vec::new() };
-                wanted.entry(name.clone()).or_insert_with(|| membership::inherited(group.buckets(), &sharing()));
-            } else if matches!(self.store.bucket(name).await, Err(store::Error::NoSuchBucket(_))) {
+        for name in stored.keys() {
+            if is_canary(name) && matches!(self.store.bucket(name).await, Err(store::Error::NoSuchBucket(_))) {
                 self.ask(Request::Remove { group: name.clone() }).await?;
                 self.expected.lock().await.remove(name);
             }
         }
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        let loss = self.refill.open_loss().unwrap_or(0);
-        for (name, consent) in wanted {
-            if stored.get(&name).is_none_or(|(group, _)| group.consent != consent || group.loss < loss) {
-                self.step(&name, Event::Configure { consent, is_new: !earlier.contains(&name), loss }).await?;
-            }
-        }
-        let confirming = self.declared().into_iter().filter(DeclaredGroup::confirms_start).map(|it| it.name).collect();
-        self.amend(Amendment::ConfirmStart(confirming)).await
+        Box::pin(self.apply_membership(&stored, &earlier)).await
     }
 
     /// Describes each group from memory.
@@ -604,7 +600,12 @@ impl Facts<'_> {
             report.notes.push("only the load balancer keeps clients away while this site is a standby".into());
         }
 
+        if own.term.active.is_some() && self.declared.is_some_and(|group| !group.confirms_start()) {
+            report.notes.push("confirmStart: Disabled has no effect while one site is active".into());
+        }
+
         self.add_disagreements(known, local, &mut report);
+        report.problems.extend(stopped::problems(name, own, known.stopped.get(name), known.contacts.get(name)));
         report.problems.extend(local.and_then(|local| obstacles::confirmable(name, own, local, self.is_resyncing)));
         report.problems.extend(known.troubles.get(name).cloned());
         report.problems.extend(obstacles::reconciling(name, own, known.delays.get(name).and_then(Option::as_deref)));
@@ -623,7 +624,7 @@ impl Facts<'_> {
             line: Line::Connected,
             obstacle,
             silent_since: None,
-            confirms_start: self.declared.map(DeclaredGroup::confirms_start),
+            confirms_start: self.declared.map(|group| own.has_roles() || group.confirms_start()),
             awaits: obstacles::awaited(own),
         };
         let others = own.consent.peers.iter().map(|site| known.member(name, own, site, now));
@@ -642,12 +643,12 @@ impl Facts<'_> {
     /// Reports the sites whose resources differ from this one's. That is only a note while all sites are active.
     fn add_disagreements(&self, known: &Known, local: Option<&Local>, report: &mut GroupReport) {
         let Facts { name, own, .. } = *self;
-        let is_anywhere_on = report.members.iter().any(|member| member.confirms_start == Some(true));
-        let allow = if is_anywhere_on { "isthmus failover allow --confirm-start" } else { "isthmus failover allow" };
-        let allow = format!("run `{}` at every site", obstacles::for_group(allow, name));
+        let allow = format!("run `{}` at every site", obstacles::for_group("isthmus failover allow", name));
 
         let is_inherited = self.declared.is_none() && !own.consent.peers.is_empty() && !is_canary(name);
-        if is_inherited {
+        let is_unlisted =
+            known.heard(name).any(|(_, state)| state.is_some_and(|it| !it.consent.peers.contains(&own.site)));
+        if is_inherited && is_unlisted {
             report.notes.push(format!("this site has inherited its role; to make it a full member, {allow}"));
         }
         for peer in known.second_writers.get(name).into_iter().flatten().filter(|_| own.term.active.is_some()) {
@@ -663,13 +664,12 @@ impl Facts<'_> {
         for (site, state) in known.heard(name).filter(|(_, state)| !is_inherited || state.is_none()) {
             let has_roles = own.has_roles() || state.is_some_and(Group::has_roles);
             let list = if has_roles { &mut report.problems } else { &mut report.notes };
-            let options = |needs_fence| Options { confirms_start: is_anywhere_on, needs_fence };
             list.extend(match state {
                 // The buckets of a role cannot be edited, so the site that lacks the role has to change.
                 Some(theirs) if theirs.term > own.term && obstacles::disagree_on_roles(own, theirs) => {
-                    obstacles::disagreement(name, theirs, &own.site, Some(own), options(false))
+                    obstacles::disagreement(name, theirs, &own.site, Some(own), false)
                 }
-                _ => obstacles::disagreement(name, own, site, state, options(self.fenceless.contains(site))),
+                _ => obstacles::disagreement(name, own, site, state, self.fenceless.contains(site)),
             });
         }
 

@@ -26,21 +26,14 @@ const DELAY_MAX_SECONDS: f64 = 4.0;
 /// The most buckets that a remedy names.
 const SKIPS_MAX: usize = 10;
 
-/// What a suggested `isthmus failover allow` needs besides the members and the buckets.
-#[derive(Clone, Copy)]
-pub(super) struct Options {
-    pub confirms_start: bool,
-    /// Whether the site is on an external store.
-    pub needs_fence: bool,
-}
-
-/// Returns why a peer's consent does not match this site's, and the command that fixes it.
+/// Returns why a peer's consent does not match this site's, and the command that fixes it. `needs_fence` says that the
+/// peer is on an external store.
 pub(super) fn disagreement(
     name: &str,
     own: &Group,
     site: &str,
     theirs: Option<&Group>,
-    options: Options,
+    needs_fence: bool,
 ) -> Option<String> {
     let mut others = own.consent.peers.clone();
     others.insert(own.site.clone());
@@ -57,11 +50,8 @@ pub(super) fn disagreement(
     if !exclude.is_empty() {
         command += &format!(" --exclude '{}'", list(exclude, ","));
     }
-    if options.confirms_start {
-        command += " --confirm-start";
-    }
     // A site that has the group keeps the fence that it has chosen.
-    if options.needs_fence && theirs.is_none() {
+    if needs_fence && theirs.is_none() {
         command += " --fence LoadBalancer";
     }
     Some(format!("{site} {what}; to match {}, run there: {}", own.site, for_group(&command, name)))

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_object::site_roles::{Amendment, Event, Group, Incidents, Plan, Role};
+use storage_object::site_roles::{Amendment, Event, Group, Incidents, Plan};
 use tokio::time::{Instant, sleep};
 
 pub(super) const TOPIC: &str = "failover";
@@ -35,6 +35,9 @@ pub(super) struct Message {
     pub status: Option<Status>,
     #[serde(default)]
     pub incidents: Incidents,
+    /// Whether the receiver is to be a member without a resource, because it has joined the site replication.
+    #[serde(default)]
+    pub invites: bool,
 }
 
 /// What the sender wants besides the receiver's state.
@@ -90,20 +93,20 @@ impl Peers {
         self.send(name, site, ask, self.groups.skipped(name)).await
     }
 
-    /// Tells a peer outside the group about the roles. Returns whether it answers, and is not a standby afterwards.
-    pub async fn keeps_writing(&self, name: &str, own: &Group, peer: &str) -> bool {
+    /// Tells a peer outside the group about the roles, and returns its reply. A peer that knows no groups has an empty one.
+    pub async fn tell_outsider(&self, name: &str, own: &Group, peer: &str, invites: bool) -> Option<Reply> {
         // The incidents name keys and buckets, which are no business of such a peer.
         let message = self.message(name, own.clone(), Ask::Nothing, BTreeSet::new());
-        let message = Message { incidents: Incidents::default(), ..message };
+        let message = Message { incidents: Incidents::default(), invites, ..message };
         match self.channel.call::<Message, Reply>(peer, TOPIC, &message, STATE_TIMEOUT).await {
-            Ok(reply) => reply.state.is_none_or(|theirs| theirs.role(0) == Role::Active),
-            Err(error) => matches!(error, CallError::Unsupported),
+            Ok(reply) => Some(reply),
+            Err(error) => matches!(error, CallError::Unsupported).then(Reply::default),
         }
     }
 
     fn message(&self, name: &str, state: Group, ask: Ask, skipped: BTreeSet<String>) -> Message {
         let (status, incidents) = (Some(self.groups.status(name)), self.groups.incidents(name));
-        Message { group: name.into(), state, ask, skipped, status, incidents }
+        Message { group: name.into(), state, ask, skipped, status, incidents, invites: false }
     }
 
     async fn send(&self, name: &str, site: &str, ask: Ask, skipped: BTreeSet<String>) -> Result<Reply, AdminError> {
@@ -119,7 +122,8 @@ impl Peers {
         // This is read before the request is sent, so that the reply is known to be from after the pause.
         let pause = self.groups.pause(name);
         let limit = if ask == Ask::Nothing { STATE_TIMEOUT } else { WORK_TIMEOUT };
-        let message = self.message(name, state, ask, skipped);
+        let invites = self.groups.local(name, |local| local.joined.members.contains(site));
+        let message = Message { invites, ..self.message(name, state, ask, skipped) };
         let answer: Result<Reply, CallError> = self.channel.call(&peer, TOPIC, &message, limit).await;
         let mut reply = match answer {
             Ok(reply) if reply.state.as_ref().is_none_or(|state| state.site == site) => reply,
@@ -172,7 +176,7 @@ impl Peers {
         let id = started.and_then(|group| group.switch).map(|switch| switch.id);
         id.ok_or_else(|| {
             let active = own.term.active.as_deref().unwrap_or(&own.site);
-            let why = obstacles::disagreement(name, &own, active, None, self.groups.options_for(name, &own, active));
+            let why = obstacles::disagreement(name, &own, active, None, self.groups.fenceless(&own).contains(active));
             AdminError::Conflict(why.unwrap_or_default())
         })
     }
@@ -211,8 +215,8 @@ impl Peers {
             let advice = obstacles::advice_for_unreachable(&own, plan.to.as_deref(), site);
             let reply =
                 reply.map_err(|error| AdminError::Conflict(format!("{error}; nothing was changed. {advice}")))?;
-            let options = self.groups.options_for(name, &own, site);
-            if let Some(why) = obstacles::disagreement(name, &own, site, reply.state.as_ref(), options) {
+            let needs_fence = self.groups.fenceless(&own).contains(site);
+            if let Some(why) = obstacles::disagreement(name, &own, site, reply.state.as_ref(), needs_fence) {
                 return Err(AdminError::Conflict(why));
             }
             if reply.is_sick && plan.to.as_ref() == Some(site) {

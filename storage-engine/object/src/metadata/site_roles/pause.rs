@@ -60,7 +60,7 @@ impl FailoverRoles {
             return;
         }
 
-        let confirms_start = self.saved.borrow().iter().flatten().any(|(_, saved)| saved.local.confirms_start);
+        let confirms_start = self.saved.borrow().iter().flatten().any(|(_, saved)| saved.confirms_start());
         if confirms_start {
             self.publish(|all| all.values_mut().for_each(|saved| saved.wake(now.wall_millis)));
             let seconds = gap.as_secs();

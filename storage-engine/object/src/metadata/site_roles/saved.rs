@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a store that has just started waits to hear whether it was replaced by force. It then trusts its saved role,
-/// because it may be the only survivor, unless [`Local::confirms_start`] is set.
+/// because it may be the only survivor, unless it [needs a confirmation](Local::needs_confirmation).
 const START_GRACE: Duration = Duration::from_secs(4);
 /// How long a primary's confirmation is valid for its successor.
 const HANDOVER_MILLIS_MAX: u64 = 30_000;
@@ -118,7 +118,7 @@ impl Saved {
     pub fn may_lack(&self, is_resyncing: bool) -> bool {
         let lacks_lost_data = is_resyncing && self.local.accepted_loss != Some(self.group.loss);
         let lacks_backlog = !self.local.awaited(&self.group).is_empty();
-        let may_be_replaced = self.local.confirms_start && self.doubts_active_role();
+        let may_be_replaced = self.confirms_start() && self.doubts_active_role();
         lacks_lost_data || lacks_backlog || may_be_replaced || self.in_force().is_reconciling()
     }
 
@@ -138,17 +138,21 @@ impl Saved {
 
     /// Returns the local state as a replicator gets it.
     pub fn shown_local(&self) -> Local {
-        Local { pause: self.pause(), ..self.local.clone() }
+        Local { pause: self.pause(), confirms_start: self.confirms_start(), ..self.local.clone() }
+    }
+
+    pub fn confirms_start(&self) -> bool {
+        self.local.needs_confirmation(&self.group)
     }
 
     /// Whether a primary that hands over now has a confirmation to pass on.
     pub fn has_confirmation(&self) -> bool {
-        self.local.confirms_start && !self.is_in_doubt()
+        self.confirms_start() && !self.is_in_doubt()
     }
 
     /// Begins to doubt the role after a pause that ended at `now`, in Unix milliseconds.
     pub fn wake(&mut self, now: u64) {
-        if self.local.confirms_start {
+        if self.confirms_start() {
             // The answers that followed an earlier pause say nothing about this one.
             let id = self.pause().map_or(now, |earlier| now.max(earlier + 1));
             self.doubt = Some(Doubt::after(Absence::Pause(id)));
@@ -196,7 +200,7 @@ impl Saved {
 
     fn is_in_doubt(&self) -> bool {
         let Some(doubt) = &self.doubt else { return false };
-        let needs_confirmation = self.local.confirms_start && doubt.absence != Absence::Handover;
+        let needs_confirmation = self.confirms_start() && doubt.absence != Absence::Handover;
         needs_confirmation || doubt.since.elapsed() < START_GRACE
     }
 

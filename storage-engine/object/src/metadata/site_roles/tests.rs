@@ -192,6 +192,36 @@ async fn a_handover_passes_the_confirmation_on_once_and_only_for_a_moment() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_only_active_site_confirms_its_start_whatever_was_saved() {
+    for (is_shared, expected) in [(false, Role::Unconfirmed), (true, Role::Active)] {
+        let drives = Drives::default();
+        let roles = drives.start();
+        configure(&roles, "site", "*").await;
+        apply(&roles, "site", Event::Force { lost: [("fra".into(), None)].into(), is_shared, feed_end: None }).await;
+
+        let restarted = drives.start();
+        restarted.amend(Amendment::ConfirmStart(BTreeSet::new())).await.unwrap();
+        tokio::time::sleep(Duration::from_mins(1)).await;
+        assert_eq!(role(&restarted, "orders").await, expected);
+
+        restarted.amend(Amendment::Confirm { group: "site".into() }).await.unwrap();
+        assert_eq!(role(&restarted, "orders").await, Role::Active);
+    }
+}
+
+#[tokio::test]
+async fn joined_members_are_saved_in_their_golden_encoding() {
+    let drives = Drives::default();
+    let roles = drives.start();
+    configure(&roles, "site", "*").await;
+    let golden = r#"{"Joined":{"group":"site","joined":{"members":["waw"],"is_invited":true}}}"#;
+    roles.amend(serde_json::from_str(golden).unwrap()).await.unwrap();
+
+    let saved = drives.groups.lock()["site"][LOCAL_FIELD].clone();
+    assert!(saved.ends_with(r#","joined":{"members":["waw"],"is_invited":true}}"#), "{saved}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_forced_term_with_other_buckets_stops_the_writes_to_those_in_both_lists() {
     for (own, theirs) in [("shop-*", "*"), ("*", "shop-*")] {
         let drives = Drives::default();
