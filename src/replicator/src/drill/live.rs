@@ -32,7 +32,8 @@ pub(super) fn named_links(site: &DrillSite, plan: &Plan) -> anyhow::Result<Vec<O
             true => format!("rule {rule} does not replicate to peer {}", plan.peer),
             false => format!("rule {rule} is not active at this site"),
         })?;
-        check_drillable(site, view).map_err(|why| anyhow!("rule {rule} {why}"))?;
+        let lag = check_drillable(site, view).map_err(|why| anyhow!("rule {rule} {why}"))?;
+        ensure!(lag.is_some(), "rule {rule} has an unknown lag at the moment");
         check_clients_are_served(plan, &view.rule, &site.failover.reports())?;
         let is_detour = |other: &&LinkView| {
             other.rule.is_derived()
@@ -111,8 +112,9 @@ pub(super) fn links_back(site: &DrillSite, peer: &str, peer_links: &[LiveLink]) 
     site.links.views().values().filter(leads_back).map(checked).collect()
 }
 
-/// Checks that a rule works as it should and would replicate the drill's own objects.
-fn check_drillable(site: &DrillSite, view: &LinkView) -> anyhow::Result<()> {
+/// Checks that a rule works as it should and would replicate the drill's own objects. Returns its lag, which a
+/// live link may not know for a moment.
+fn check_drillable(site: &DrillSite, view: &LinkView) -> anyhow::Result<Option<f64>> {
     let reports = site.status.reports();
     let is_this_link = |rule: &str, peer: &str| rule == view.rule.name && peer == view.peer.name();
     let link = reports.iter().find(|l| is_this_link(&l.rule, &l.peer)).context("has no running link")?;
@@ -121,8 +123,9 @@ fn check_drillable(site: &DrillSite, view: &LinkView) -> anyhow::Result<()> {
         bail!("is {joint}{}", suspended.cause());
     }
     ensure!(link.state() == LinkState::Live, "is in state {}, but must be live", link.state);
-    let lag = link.lag_seconds.context("has an unknown lag at the moment")?;
-    ensure!(!link.is_late(), "already lags by {lag:.1}s, more than its objective of {:.0}s", link.objective_seconds());
+    if let Some(lag) = link.lag_seconds.filter(|_| link.is_late()) {
+        bail!("already lags by {lag:.1}s, more than its objective of {:.0}s", link.objective_seconds());
+    }
     if !view.rule.filter.tags.is_empty() {
         bail!("filters by tags, so it would not replicate the drill's untagged test objects");
     }
@@ -132,7 +135,7 @@ fn check_drillable(site: &DrillSite, view: &LinkView) -> anyhow::Result<()> {
         let by = &higher.prefix;
         bail!("is overridden for prefix {by:?} by a rule with higher priority; run the drill on that rule");
     }
-    Ok(())
+    Ok(link.lag_seconds)
 }
 
 /// Describes a link of this site, for the drill and for the peer.
