@@ -110,6 +110,7 @@ async fn replication_to_a_standby_cannot_be_stopped_unnoticed() {
         let refusal = site.run_failing("replicate --all --stop").await;
         assert_contains(&refusal, &["ams is a standby of fra", "isthmus failover active-active"]);
         site.run_failing(&format!("peer remove {peer}")).await;
+        assert_contains(&site.run_failing("replicate --all --exclude * --no-wait").await, &["ams is a standby of fra"]);
     }
     fra.put(BUCKET, "second").await;
     ams.until_has(BUCKET, "second").await;
@@ -131,6 +132,8 @@ async fn a_standby_reports_that_the_active_site_has_suspended_its_only_rule() {
     let [fra, ams] = sites.first();
     ams.run("failover allow fra", 0).await;
     sites.switch(fra, "fra").await;
+    until_role(ams, "standby").await;
+    assert_contains(&ams.run_failing("peer revoke fra orders").await, &["ams is a standby of fra"]);
     fra.run("rule suspend orders", 0).await;
     ams.until_exits("failover status", 1, "stopped or suspended at fra").await;
     fra.run("rule resume orders", 0).await;

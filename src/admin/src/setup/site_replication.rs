@@ -278,6 +278,9 @@ impl SiteReplication<'_> {
             outcome.bucket_notes.extend(notes.map(|message| WindowNote { is_warning: false, message }));
         }
         let groups = self.groups_with(&planned)?;
+        if !request.dry_run {
+            Box::pin(standbys::check_selection(self.local, &groups)).await?;
+        }
         let windows = recovery_window::windows_with(&self.local.rules.borrow(), &self.local.site, &groups);
         window::check_effect(request, &windows)?;
         let selections = Vec::from_iter(groups.iter().filter(|it| planned.iter().any(|new| new.name == it.name)));

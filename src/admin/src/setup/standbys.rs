@@ -5,7 +5,8 @@ use isthmus_backend as store;
 use isthmus_drill::is_canary;
 use isthmus_report::failover::DEFAULT_GROUP;
 use isthmus_rule::PeerDoc;
-use isthmus_rule::site_replication::members;
+use isthmus_rule::resource::site_replication::PeerDirection;
+use isthmus_rule::site_replication::{SiteGroup, members};
 use storage_object::site_roles::{Group, Patterns, Request};
 
 /// A failover group that has a single active site.
@@ -23,6 +24,25 @@ impl Roles {
 
     fn has_member(&self, site: &str) -> bool {
         self.own.consent.peers.contains(site)
+    }
+
+    /// Whether the active site is this one or `site`, and the other one its standby.
+    fn is_fed_between(&self, site: &str) -> bool {
+        self.has_member(site) && (self.active == site || self.active == self.own.site)
+    }
+
+    /// Whether these resources replicate some of the group's buckets with a Peer, from the active site to the standby.
+    fn is_fed_by(&self, resources: &[SiteGroup], peer: &str) -> bool {
+        let useless = if self.active == self.own.site { PeerDirection::Receive } else { PeerDirection::Send };
+        resources.iter().any(|SiteGroup { spec, .. }| {
+            let has_peer = spec.peers.iter().any(|it| it.name == peer && it.direction != useless);
+            has_peer && self.overlaps(&spec.buckets.include, &spec.buckets.exclude)
+        })
+    }
+
+    fn overlaps(&self, include: &[String], exclude: &[String]) -> bool {
+        let [include, exclude] = [include, exclude].map(|list| list.iter().cloned().collect());
+        Patterns { include, exclude }.overlaps(self.own.buckets())
     }
 
     /// Returns the refusal to end the replication with a member.
@@ -66,19 +86,56 @@ pub(super) async fn check_stop(local: &LocalSite, peers: &[String]) -> Result<()
     leaving.retain(|member| peers.is_empty() || peers.contains(&member.peer));
 
     for member in leaving {
-        let site = &member.site_id;
-        let shared = Patterns {
-            include: member.buckets.include.iter().cloned().collect(),
-            exclude: member.buckets.exclude.iter().cloned().collect(),
-        };
-        for roles in groups.iter().filter(|it| it.has_member(site) && shared.overlaps(it.own.buckets())) {
-            let feeds_standby = roles.active == *site || roles.active == roles.own.site;
-            if feeds_standby {
-                return Err(roles.refusal(site, is_up(local, site)));
-            }
+        let (site, shared) = (&member.site_id, &member.buckets);
+        let needs_member = |it: &&Roles| it.is_fed_between(site) && it.overlaps(&shared.include, &shared.exclude);
+        if let Some(roles) = groups.iter().find(needs_member) {
+            return Err(roles.refusal(site, is_up(local, site)));
         }
     }
     Ok(())
+}
+
+/// Checks that every standby still gets some of its group's buckets once the site has the `planned` resources.
+pub(super) async fn check_selection(local: &LocalSite, planned: &[SiteGroup]) -> Result<(), Error> {
+    let current = local.rules.borrow().site_groups(&local.site);
+    let is_kept = |old: &SiteGroup| {
+        planned.iter().any(|new| new.spec.buckets == old.spec.buckets && new.spec.peers == old.spec.peers)
+    };
+    if current.iter().all(is_kept) {
+        return Ok(());
+    }
+
+    let groups = groups_with_roles(local).await?;
+    let sharing = members(&local.rules.borrow(), &local.site);
+    for member in sharing {
+        let (site, peer) = (&member.site_id, &member.peer);
+        let is_cut_off =
+            |it: &&Roles| it.is_fed_between(site) && it.is_fed_by(&current, peer) && !it.is_fed_by(planned, peer);
+        if let Some(roles) = groups.iter().find(is_cut_off) {
+            return Err(roles.refusal(site, is_up(local, site)));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a standby does not need a Peer's grant for a bucket or pattern to receive from the active site.
+pub(super) async fn check_revocation(local: &LocalSite, peer: &PeerDoc, bucket: &str) -> Result<(), Error> {
+    if peer.inbound.iter().all(|grant| grant.bucket != bucket) {
+        return Ok(());
+    }
+    let site = &peer.site_id;
+    let groups = groups_with_roles(local).await?;
+    let Some(roles) = groups.iter().find(|it| it.active == *site && it.overlaps(&[bucket.to_owned()], &[])) else {
+        return Ok(());
+    };
+    if !bucket.ends_with('*') && is_deleted(local, bucket).await {
+        return Ok(());
+    }
+    Err(roles.refusal(site, is_up(local, site)))
+}
+
+async fn is_deleted(local: &LocalSite, bucket: &str) -> bool {
+    matches!(local.store.bucket(bucket).await, Err(store::Error::NoSuchBucket(_)))
 }
 
 /// Checks that a Peer can be removed. The other members follow, so it would lose the active site even if this is another one.
@@ -105,8 +162,7 @@ pub(super) async fn check_rule_removal(local: &LocalSite, names: &[String]) -> R
         let needs_link =
             |it: &&Roles| it.active == it.own.site && it.has_member(site) && it.own.buckets().contains(bucket);
         let Some(roles) = groups.iter().find(needs_link) else { continue };
-        let is_deleted = matches!(local.store.bucket(bucket).await, Err(store::Error::NoSuchBucket(_)));
-        if !is_deleted {
+        if !is_deleted(local, bucket).await {
             return Err(roles.refusal(site, is_up(local, site)));
         }
     }

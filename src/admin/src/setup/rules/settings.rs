@@ -1,7 +1,7 @@
 //! Changes single settings of a Peer or a rule that isthmus wrote. A change is validated before it is written.
 use crate::setup::error::Error;
 use crate::setup::resources::stored::{RULE, StoredResource, manifest, merge};
-use crate::setup::{LocalSite, is_endpoint};
+use crate::setup::{LocalSite, is_endpoint, standbys};
 use isthmus_report::Kind;
 use isthmus_report::capability::Capability;
 use isthmus_rule::Resources;
@@ -69,6 +69,10 @@ impl PeerSettings {
         let is_of_site = replicator != json!({}) || self.revoke.is_some() || self.bandwidth_limit.is_none();
         if is_of_site {
             local.peer(&self.name)?;
+        }
+        if let Some(bucket) = &self.revoke {
+            let peer = local.peer(&self.name)?;
+            Box::pin(standbys::check_revocation(local, &peer, bucket)).await?;
         }
         let patch = |spec: &Json| {
             if let Some(bucket) = &self.revoke {
