@@ -102,9 +102,8 @@ def create_sites(nodes: list[Process], ams: Process) -> None:
 
     invitation = first.succeeds("peer invite ams --all --recovery-window 30d")
     ams.run(f"peer join {re.findall(r'isthmus1-[^ ]+', invitation)[0]} --all --recovery-window 30d")
-    # This is a step of the upgrade. Without it, both releases report the site that does not confirm its starts.
-    first.succeeds("failover allow --confirm-start")
-    ams.succeeds("failover allow --confirm-start")
+    first.succeeds("failover allow")
+    ams.succeeds("failover allow")
 
 
 def separate(site: Process) -> tuple[Process, Process]:

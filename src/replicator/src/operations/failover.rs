@@ -40,7 +40,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_object::site_roles::{Amendment, Event, Group};
+use storage_object::site_roles::{Amendment, Event, Group, Role};
 use tokio::time::{Instant, sleep};
 
 /// The limits of a switch's timeout.
@@ -152,9 +152,20 @@ impl Failover {
         let asking = Vec::from_iter(members.iter().map(|site| self.peers.exchange(name, site, Ask::Nothing)));
         join_all(asking).await;
         tracing::warn!(group = name, "An operator has confirmed this site's role and data.");
-        self.groups.amend(Amendment::Confirm { group: name.into() }).await?;
-        self.groups.configure().await?;
-        self.report(name)
+        let was_active = self.groups.is_active(name);
+        let saved = self.groups.amend(Amendment::Confirm { group: name.into() }).await;
+        let Err(error) = saved.and(self.groups.configure().await) else { return self.report(name) };
+
+        // A store obeys even if it cannot save the confirmation, and still lists its roles.
+        let has_obeyed = self.groups.is_active(name) && (!was_active || self.received.is_sick());
+        if !has_obeyed {
+            return Err(error);
+        }
+        let mut report = self.report(name)?;
+        report.role = Role::Active;
+        report.problems.retain(|problem| !problem.starts_with(groups::UNKNOWN_ROLE));
+        report.problems.push(format!("the confirmation is in effect, but is not saved yet: {error}"));
+        Ok(report)
     }
 
     fn report(&self, name: &str) -> Result<GroupReport, AdminError> {

@@ -15,8 +15,14 @@ use tokio::time::Instant;
 pub(super) struct Status {
     /// Why the member would turn clients away even as the active site.
     pub obstacle: Option<GroupState>,
-    /// Whether the member confirms its starts, or `None` if it has no FailoverGroup of its own.
+    /// Whether the member's FailoverGroup says `confirmStart: Enabled`, or `None` if it has none of its own.
     pub confirms_start: Option<bool>,
+    /// Whether it confirms its starts without that. Release 0.4.0 is degraded if the field above differs between members.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub confirms_unasked: bool,
+    /// Whether the member takes invitations, and admits the sites that have joined.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub knows_joining: bool,
     /// The other members to which this member cannot connect.
     pub unreachable: BTreeSet<String>,
     /// The other members that this member hears from, and that have no obstacle.
@@ -104,6 +110,11 @@ impl Contacts {
         self.0.get(site).is_some_and(Contact::is_heard)
     }
 
+    /// Whether a member has last said that it admits the sites that have joined.
+    pub fn knows_joining(&self, site: &str) -> bool {
+        self.0.get(site).is_some_and(|contact| contact.status.knows_joining)
+    }
+
     /// Whether the member `site` is heard, and says that it has stopped replicating with `other`.
     pub fn has_stopped(&self, site: &str, other: &str) -> bool {
         self.0.get(site).is_some_and(|contact| contact.is_heard() && contact.status.stopped.contains(other))
@@ -140,7 +151,8 @@ impl Contacts {
                 (true, true) => Line::Outgoing,
                 (false, _) => Line::Incoming,
             };
-            return GroupMember { line, obstacle: status.obstacle, confirms_start: status.confirms_start, ..unheard };
+            let confirms_start = status.confirms_start.map(|is_asked| is_asked || status.confirms_unasked);
+            return GroupMember { line, obstacle: status.obstacle, confirms_start, ..unheard };
         }
 
         if self.0.values().any(|third| third.is_heard() && third.status.usable.contains(site)) {

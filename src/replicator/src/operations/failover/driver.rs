@@ -202,7 +202,7 @@ impl Failover {
 
                 // A site with a FailoverGroup of its own is left out on purpose if this site's does not list it.
                 let has_resource = reply.status.confirms_start.is_some();
-                if invited.contains(&outsider.site_id) && !has_resource {
+                if invited.contains(&outsider.site_id) && reply.status.knows_joining && !has_resource {
                     let has_taken_it =
                         |theirs: &Group| theirs.site == outsider.site_id && theirs.consent.peers.contains(&own.site);
                     candidates.extend(reply.state.filter(has_taken_it));

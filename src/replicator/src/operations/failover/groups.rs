@@ -27,6 +27,8 @@ use tokio::time::{Instant, timeout};
 
 /// How long the store may take to answer.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The beginning of the problem that reports a failed request to the store.
+pub(super) const UNKNOWN_ROLE: &str = "the role is unknown";
 
 /// Returns what each FailoverGroup of a Site agrees to.
 pub fn consents(snapshot: &Resources, site: &str) -> BTreeMap<String, Consent> {
@@ -431,11 +433,18 @@ impl Groups {
         self.known.borrow().contacts.get(name).map(|contacts| contacts.silence(site)).unwrap_or_default()
     }
 
+    /// Whether every member would admit a site that joins. Members that name different sites refuse every switch.
+    pub(super) fn can_all_admit(&self, name: &str, own: &Group) -> bool {
+        let known = self.known.borrow();
+        known.contacts.get(name).is_some_and(|it| own.consent.peers.iter().all(|site| it.knows_joining(site)))
+    }
+
     /// Returns what this site tells the members about itself.
     pub(super) fn status(&self, name: &str) -> Status {
         let has_roles = self.get(name).is_some_and(|own| own.has_roles());
-        let confirms_start =
-            self.declared().iter().find(|it| it.name == name).map(|it| has_roles || it.confirms_start());
+        let declared = self.declared().into_iter().find(|it| it.name == name);
+        let confirms_start = declared.as_ref().map(|it| it.spec.confirm_start.is_some() && it.confirms_start());
+        let confirms_unasked = has_roles || declared.is_some_and(|it| it.confirms_start());
         let of_store = self.received.write_obstacle();
         let known = self.known.borrow();
         let obstacle = match known.store_error {
@@ -446,6 +455,8 @@ impl Groups {
         Status {
             obstacle,
             confirms_start,
+            confirms_unasked,
+            knows_joining: true,
             stopped,
             ..known.contacts.get(name).map(Contacts::status).unwrap_or_default()
         }
@@ -565,7 +576,7 @@ impl Groups {
             reports.extend(unapplied.map(|group| GroupReport { group: group.name, ..GroupReport::default() }));
             for report in &mut reports {
                 report.role = Role::Unconfirmed;
-                report.problems.push(format!("the role is unknown: {error}"));
+                report.problems.push(format!("{UNKNOWN_ROLE}: {error}"));
             }
         }
         reports
@@ -673,8 +684,6 @@ impl Facts<'_> {
             });
         }
 
-        let unconfirming = obstacles::unconfirming(name, &report.members);
-        let list = if own.has_roles() { &mut report.problems } else { &mut report.notes };
-        list.extend(unconfirming);
+        report.notes.extend(obstacles::unconfirming(name, &report.members));
     }
 }

@@ -25,7 +25,7 @@ impl Groups {
 
     /// Returns the peers that may be members of a declared group without being listed.
     pub(super) fn invited(&self, name: &str, own: &Group) -> BTreeSet<String> {
-        if !self.is_declared(name) {
+        if !self.is_declared(name) || !self.can_all_admit(name, own) {
             return BTreeSet::new();
         }
         membership::inherited(own.buckets(), &self.sharing()).peers
@@ -54,6 +54,13 @@ impl Groups {
         }
         let consent = membership::inherited(theirs.buckets(), &self.sharing());
         if !consent.peers.contains(&theirs.site) {
+            return Ok(false);
+        }
+
+        // A site that does not share with every member is never admitted, and would take and drop the group in turns.
+        let own_id = self.rules.borrow().sites.get(&self.site).map(|site| site.site_id.clone());
+        let reaches_all = theirs.consent.peers.difference(&consent.peers).all(|site| Some(site) == own_id.as_ref());
+        if !has_active_site && !reaches_all {
             return Ok(false);
         }
 
