@@ -3,6 +3,7 @@ pub mod accounts;
 pub mod cancelled_expiry;
 pub mod consistency;
 pub mod duplicates;
+pub mod first_locks;
 pub mod following;
 pub mod membership;
 pub mod obstacles;

@@ -8,12 +8,14 @@
 //! - `synchronous` holds back a response until enough destinations have the write.
 //! - `role` is the pure protocol that chooses the deciding site, `roles` saves its state, and `claims` lists the saved roles.
 //! - `forward` routes a conditional write to that site through `queue`, and `decide` commits it there.
+//! - `new_buckets` holds a conditional write until its shared bucket has rules.
 //!
 //! docs/design/conditional-writes.md explains why the protocol is safe.
 mod claims;
 mod decide;
 mod forward;
 mod links;
+mod new_buckets;
 pub mod planted;
 mod policy;
 mod queue;
@@ -67,6 +69,7 @@ pub struct Coordinator {
     roles: roles::Roles,
     claims: claims::Claims,
     queue: queue::Queue,
+    shared_names: new_buckets::SharedNames,
     pub site_roles: FailoverRoles,
 }
 
@@ -74,9 +77,22 @@ impl Coordinator {
     pub(crate) fn new(replicas: Arc<Replicas>, feed: Arc<Feed>) -> Self {
         let Replicas { sets, system, buckets, .. } = &*replicas;
         let (sets, system, buckets) = (sets.clone(), system.clone(), buckets.clone());
-        let (links, waiters, roles, claims, queue) = Default::default();
+        let (links, waiters, roles, claims, queue, shared_names) = Default::default();
         let site_roles = FailoverRoles::new(sets.clone(), system.clone(), feed.clone(), buckets.clone());
-        Coordinator { site_roles, sets, system, buckets, feed, replicas, links, waiters, roles, claims, queue }
+        Coordinator {
+            site_roles,
+            sets,
+            system,
+            buckets,
+            feed,
+            replicas,
+            links,
+            waiters,
+            roles,
+            claims,
+            queue,
+            shared_names,
+        }
     }
 
     /// Executes a replicator's request. `body` is the data of [`Request::Decide`], and the returned body is that of
@@ -145,6 +161,7 @@ impl Coordinator {
 
     /// Returns what a conditional write of `key` needs to find its deciding site, or `None` if no other site writes the key.
     pub(crate) async fn conditional_scope(&self, bucket: &Bucket, key: &str) -> Result<Option<(Policy, Scope)>, Error> {
+        self.await_rules(bucket).await?;
         let Some(policy) = self.conditional_policy(&bucket.name).await? else { return Ok(None) };
 
         // A null version cannot be forwarded. That is an error only where a rule has asked for a deciding site.

@@ -85,6 +85,7 @@ impl BucketSharing {
             Request::ConfigureRecovery { peers, windows } => self.run(Input::Scopes(peers, windows.into(), None)).await,
             Request::ConfigureWindows { peers, windows } => self.run(Input::Scopes(peers, windows, None)).await,
             Request::ConfigureDefaults { peers, windows, flows } => {
+                self.rounds.handler.objects.coordinator.expect_rules(&peers);
                 self.run(Input::Scopes(peers, windows, Some(flows))).await
             }
             Request::Offer { bucket, terms, unless } => offers::offer(&self.rounds, &bucket, &terms, unless).await,
