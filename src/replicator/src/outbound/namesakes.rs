@@ -29,7 +29,7 @@ struct Call {
     /// The bucket's name at the answering site, and at the calling one.
     bucket: String,
     source: String,
-    /// The keys that the calling site both sends and accepts.
+    /// The keys that the calling site sends, and either accepts or has declared `ActiveActive`.
     two_way: Prefixes,
     past: Past,
 }
@@ -78,9 +78,13 @@ async fn answer(offers: Arc<Offers>, caller: Caller, call: Call) -> Result<Verdi
     if !terms.receives {
         return Err(CallError::Refused(format!("the peer has no inbound entry for bucket {bucket}")));
     }
-    let Some(own) = read_past(&offers, bucket, peer, &terms.prefixes).await? else { return Ok(Verdict::Unknown) };
 
-    let is_two_way = !terms.prefixes.intersection(&call.two_way).is_empty();
+    // This site's rule may be written later than the caller's, so the caller's intent counts until there is one.
+    let granted = Prefixes::of(grant.as_ref().map(|grant| grant.prefix.as_str()));
+    let own_keys = if terms.sends { terms.prefixes.clone() } else { granted.intersection(&call.two_way) };
+    let Some(own) = read_past(&offers, bucket, peer, &own_keys).await? else { return Ok(Verdict::Unknown) };
+
+    let is_two_way = !own_keys.intersection(&call.two_way).is_empty();
     let found = if terms.is_shared { Some(Relation::Related) } else { own.towards_sender(&call.past, is_two_way) };
     let Some(relation) = found else { return Ok(Verdict::Conflict) };
     if own.relation != found {
@@ -209,14 +213,17 @@ impl NamesakeCheck {
         let (offers, peer, bucket) = (&*self.offers, self.peer.as_str(), link.bucket);
         // A pattern grants nothing while the bucket is being migrated, but its links go on.
         let grant = offers.grant(peer, bucket).await.unwrap_or_default();
-        let terms = offers.terms(peer, Ends { bucket, peer_bucket: link.peer_bucket }, grant.as_ref())?;
-        let Some(past) = read_past(offers, bucket, peer, &terms.prefixes).await? else { return Ok(Verdict::Unknown) };
+        let ends = Ends { bucket, peer_bucket: link.peer_bucket };
+        let terms = offers.terms(peer, ends, grant.as_ref())?;
+        let declared = offers.active_active_prefixes(peer, ends);
+        let two_way = Prefixes::of(terms.prefixes.iter().chain(declared.iter()));
+        let Some(past) = read_past(offers, bucket, peer, &two_way).await? else { return Ok(Verdict::Unknown) };
         if past.relation == Some(Relation::Related) {
             return Ok(Verdict::Related);
         }
 
         let is_one_way = terms.prefixes.is_empty();
-        let call = Call { bucket: link.peer_bucket.into(), source: bucket.into(), two_way: terms.prefixes, past };
+        let call = Call { bucket: link.peer_bucket.into(), source: bucket.into(), two_way, past };
         match call_on::<Call, Verdict>(connection, TOPIC, &call, CALL_MAX).await {
             // A peer on an external store or of an earlier release cannot tell, and sends its own objects without asking.
             Ok(Verdict::Related) | Err(CallError::Unsupported) => {
