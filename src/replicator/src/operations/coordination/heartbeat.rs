@@ -1,7 +1,7 @@
 //! Tells the store which of this process's links are up and which barriers they have passed, and fetches its status.
 use super::{Coordination, Known, OptionLink};
 use isthmus_report::LinkReport;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
 use storage_object::coordination::{Barrier, LinkState, Reply, Request};
@@ -9,6 +9,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The pause between two heartbeats. A barrier is passed after two of them at the earliest.
 const INTERVAL: Duration = Duration::from_millis(200);
+/// The pause while many automatic roles are settled. The store must still see a barrier pass within three seconds.
+const QUIET_INTERVAL: Duration = Duration::from_millis(800);
+/// Up to this many links are measured at every heartbeat, which keeps their handovers short at little cost.
+const FEW_LINKS: usize = 32;
+/// The report of an idle link is renewed more often than this, by one request to the store for all links.
+const RENEWED_WITHIN_MILLIS: u64 = 1_000;
 /// How long the store may take to answer.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A link with a named deciding site counts as down if its peer has not answered for this long. That is well before the peer may
@@ -29,16 +35,33 @@ fn has_passed(report: &LinkReport, barrier: &Barrier, received_at: u64) -> bool 
     is_measured && report.existing_versions == Some(0) && report.oldest_pending.is_none_or(|at| at > barrier.millis)
 }
 
+/// Whether a link has nothing to send, and passes the next barrier without a measurement of its own.
+fn is_idle(report: &LinkReport, now: u64) -> bool {
+    let is_empty = report.backlog_versions == Some(0) && report.existing_versions == Some(0);
+    is_empty && now.saturating_sub(report.measured_at) < RENEWED_WITHIN_MILLIS
+}
+
 impl Coordination {
     pub(super) async fn send_heartbeats(&self) {
         let worker = Worker::start("write-coordination");
         let mut barriers: BTreeMap<String, Barriers> = BTreeMap::new();
         loop {
+            let mut changes = self.option_links.subscribe();
             let links = self.links_where(|_| true).await;
-            barriers.retain(|destination, _| links.iter().any(|link| link.destination == *destination));
+            let destinations: BTreeSet<&String> = links.iter().map(|link| &link.destination).collect();
+            barriers.retain(|destination, _| destinations.contains(destination));
             worker.pass(self.send_heartbeat(&links, &mut barriers)).await;
             sleep(INTERVAL).await;
+            if self.is_quiet(&links) {
+                let _ = timeout(QUIET_INTERVAL.saturating_sub(INTERVAL), changes.changed()).await;
+            }
         }
+    }
+
+    /// Whether there are many links, and no write waits for a heartbeat.
+    fn is_quiet(&self, links: &[OptionLink]) -> bool {
+        let has_options = links.iter().any(|link| link.view.rule.has_guarantees());
+        links.len() > FEW_LINKS && !has_options && self.roles().iter().all(|role| role.is_available)
     }
 
     async fn send_heartbeat(&self, links: &[OptionLink], barriers: &mut BTreeMap<String, Barriers>) {
@@ -59,7 +82,14 @@ impl Coordination {
         *self.known.lock() = Known::Status(Instant::now(), status);
         // Only a measurement from a later millisecond is known to be newer than the barrier.
         sleep(Duration::from_millis(2)).await;
-        let routes = links.iter().filter_map(|link| self.links.watch(&link.name)?.route.borrow().clone());
+        let needs_measurement = |link: &&OptionLink| {
+            let may_rest = links.len() > FEW_LINKS && !link.view.rule.has_guarantees();
+            !may_rest || self.links.report(&link.name).is_none_or(|report| !is_idle(&report, received_at))
+        };
+        let routes = links
+            .iter()
+            .filter(needs_measurement)
+            .filter_map(|link| self.links.watch(&link.name)?.route.borrow().clone());
         routes.for_each(|route| route.measure.notify_one());
         let _ = timeout(STORE_TIMEOUT, self.pass_over_absent(links)).await;
     }
@@ -81,5 +111,24 @@ impl Coordination {
         let is_up = is_connected && !*route.is_held.borrow() && (has_answered || !link.has_named_site());
         let lag_millis = report.lag_seconds.map(|seconds| (seconds * 1000.0) as u64);
         Some(LinkState { destination: link.destination.clone(), is_up, lag_millis, passed: barriers.passed })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_link_with_a_recent_empty_backlog_is_idle() {
+        let report = |backlog_versions, measured_at| LinkReport {
+            backlog_versions,
+            existing_versions: Some(0),
+            measured_at,
+            ..LinkReport::default()
+        };
+        assert!(is_idle(&report(Some(0), 9_500), 10_000));
+        for other in [report(Some(0), 8_000), report(Some(1), 9_500), report(None, 9_500)] {
+            assert!(!is_idle(&other, 10_000), "{other:?}");
+        }
     }
 }
