@@ -230,9 +230,10 @@ impl Refill {
         self.memory.lock().heard.contains(site)
     }
 
-    /// Whether the local store has lost no data, as far as the peer with this site ID can tell.
+    /// Whether the local store has lost no data, as far as the peer with this site ID can tell. A loss that an operator has
+    /// accepted does not count, because its resync may never end.
     pub(crate) fn is_complete_for(&self, site: &str) -> bool {
-        self.has_heard(site) && self.open_loss().is_none()
+        self.has_heard(site) && !self.refuses_clients()
     }
 
     /// Merges the data loss state saved in the journal, which another replicator of the site may have updated. Values only

@@ -75,7 +75,7 @@ impl Coordination {
     pub(super) async fn pass_over_absent(&self, links: &[OptionLink]) {
         let is_waiting = |role: &RoleStatus| role.named.is_empty() && !role.is_available && !role.silent.is_empty();
         let roles = Vec::from_iter(self.roles().into_iter().filter(is_waiting));
-        if roles.is_empty() || self.refill.open_loss().is_some() {
+        if roles.is_empty() || self.refill.refuses_clients() {
             return;
         }
 

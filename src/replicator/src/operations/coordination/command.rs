@@ -29,7 +29,9 @@ impl Hazards {
     /// Returns why a move would leave no site deciding, or this site deciding without its data.
     fn obstacle(self, how: RoleMove) -> Option<&'static str> {
         match how {
-            _ if self.has_lost_data => Some("this site has lost data; wait until it has resynced"),
+            _ if self.has_lost_data => Some(
+                "this site has lost data; wait until it has resynced, or accept the loss with `isthmus failover confirm`",
+            ),
             RoleMove::HandOver if self.cannot_send => Some(
                 "the peer needs all writes first, but the link is suspended or blocked, or has parked versions or held deletes",
             ),
@@ -168,7 +170,7 @@ impl Coordination {
         let is_stuck = self.links.report(&link.name).is_some_and(|it| it.parked_versions > 0);
         let is_blocked = self.links.watch(&link.name).is_some_and(|it| it.conditions.borrow().iter().any(|c| c.holds));
         Hazards {
-            has_lost_data: self.refill.open_loss().is_some(),
+            has_lost_data: self.refill.refuses_clients(),
             is_disconnected: self.connection(link).is_none(),
             cannot_send: is_stuck || is_blocked || link.view.settings().suspend,
             cannot_receive: role.is_some_and(|role| role.is_unserved),

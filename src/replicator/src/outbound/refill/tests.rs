@@ -3,6 +3,7 @@ use super::*;
 use isthmus_backend::bundled::BundledStore;
 use isthmus_backend::fixture::{BUCKET, objects};
 use storage_core::clock::SystemClock;
+use storage_object::gaps::Gaps;
 use test_journal::MemoryJournal;
 
 /// One run of a site over a store; what it learned before is in the journal.
@@ -54,6 +55,19 @@ async fn a_peer_that_remembers_another_store_is_believed_once() {
     let loss = site.open_loss().expect("the peer remembers another store");
     site.hear("ams", BUCKET, &remembers(loss + 7)).await;
     assert_eq!(site.open_loss(), Some(loss), "a peer cannot have a site refilled again and again");
+}
+
+#[tokio::test]
+async fn a_site_may_decide_again_once_an_operator_has_accepted_its_loss() {
+    let (first, second) = (store().await, store().await);
+    let former = start(&first, &MemoryJournal::default()).await.updates_for("ams", BUCKET).await;
+    let site = start(&second, &MemoryJournal::default()).await;
+    site.hear("ams", BUCKET, &StoreNews { remembered: former.own, ..StoreNews::default() }).await;
+    assert!(site.open_loss().is_some() && !site.is_complete_for("ams"));
+
+    site.note_gaps(&Gaps { accepts_loss: true, ..Gaps::default() });
+    assert!(site.is_complete_for("ams"));
+    assert!(!site.is_complete_for("osl"), "that peer has not been heard");
 }
 
 #[tokio::test]
