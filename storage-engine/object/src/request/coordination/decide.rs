@@ -109,6 +109,12 @@ impl Coordinator {
         }
         loaded.note_demand(site);
         drop(loaded);
+
+        // The client's site has checked only its own gaps. A key that is missing here may still exist.
+        if self.replicas.reader.require_complete(bucket).await.is_err() {
+            return Ok(Outcome::Failed(format!("site {own} may be incomplete; see `isthmus status` there")));
+        }
+
         let bucket = self.buckets.bucket_by_name(bucket).await?;
         self.buckets.batches.pass(&bucket, &version.key).await?;
         let is_new = version.purges.is_empty() && !version.id.is_null() && bucket.versioning == Versioning::Enabled;
