@@ -150,9 +150,10 @@ pub(super) fn describe(gap: &Gap, peer: &str) -> String {
              or is lost, {confirm}"
         ),
         Cause::Named => format!("the writes of the member {peer} have not arrived; if that site is lost, {confirm}"),
-        Cause::FirstCopy => {
-            format!("the first copy of the buckets of {peer} has not arrived; if that site is lost, {confirm}")
-        }
+        Cause::FirstCopy => format!(
+            "the first copy of the buckets of {peer} has not arrived; `isthmus status` there shows whether it is suspended \
+             or blocked; if that site is lost, or to serve what has arrived, {confirm}"
+        ),
         Cause::Called => format!(
             "this site is empty, and another site calls it as one that it knew; join that site, or if this one is new, \
              {confirm}"
