@@ -1,7 +1,7 @@
 //! Starts and stops the demo's three sites. Each is a real process, with its certificates, configuration and resources
 //! in a temporary directory.
-use super::BUCKET;
 use super::ports::ReservedPorts;
+use super::{BUCKET, CONVERGE};
 use crate::shared::client::{api, call};
 use anyhow::{Context, bail};
 use aws_sdk_s3::Client;
@@ -90,6 +90,9 @@ impl Sites {
         for i in 0..started.sites.len() {
             started.until_ready(i).await?;
         }
+
+        // Buckets that are written at two sites before their links have started count as unrelated.
+        started.until_drained(CONVERGE).await?;
         Ok(started)
     }
 
@@ -139,7 +142,7 @@ impl Sites {
             let mut waiting = Vec::new();
             for site in &self.sites {
                 match site.status().await {
-                    Ok(report) if report.is_drained() && report.peers.iter().all(|p| p.is_up) => {}
+                    Ok(report) if is_idle(&report) => {}
                     Ok(report) => waiting.push(crate::status::text(&report)),
                     Err(e) => waiting.push(format!("{}: {e:#}", site.name)),
                 }
@@ -217,6 +220,11 @@ impl Sites {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
+}
+
+/// Whether a site has started its links, reaches all peers, and has nothing left to send.
+fn is_idle(report: &SiteReport) -> bool {
+    !report.links.is_empty() && report.is_drained() && report.peers.iter().all(|peer| peer.is_up)
 }
 
 pub(super) async fn client(endpoint: &str, secret: &str) -> Client {
