@@ -44,7 +44,7 @@ pub(super) const SITE: Section = Section {
         Gauge failover_term, failover_problems [group]:
             "The group's term, which increases with each change of the roles, and the number of its problems";
         Gauge failover_late_writes [group]:
-            "The keys whose late writes after a forced failover have been neither accepted nor dismissed";
+            "The keys whose late writes have been neither accepted nor dismissed";
         Gauge failover_missing_since_timestamp_seconds [group, peer]:
             "After a forced failover, the time from which the lost site's writes may be missing, until it has returned";
         Histogram journal_commit_seconds: "Time to commit a link's checkpoint to the journal";

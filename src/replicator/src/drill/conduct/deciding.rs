@@ -1,7 +1,8 @@
 //! Rehearses the options of a live drill's rules: moves the role of the deciding site to the peer and back, and notes what a
 //! real failure would need from an operator.
 //!
-//! A switchover hands a named role over, and an automatic one follows the clients. A site loss leaves it, because a forced takeover could lose real writes.
+//! A switchover hands a named role over, and an automatic one follows the clients. A site loss leaves it, because a forced
+//! takeover could lose real writes.
 use super::Conductor;
 use anyhow::{anyhow, bail};
 use isthmus_drill::Type;

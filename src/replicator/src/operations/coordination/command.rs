@@ -57,7 +57,8 @@ impl Coordination {
     /// background, and the rules' reports show when the new site decides.
     ///
     /// # Errors
-    /// [`AdminError::NotFound`] if no such rule has a deciding site, unless the peer is given up by force. A refusal for one rule is part of the result.
+    /// [`AdminError::NotFound`] if no such rule has a deciding site, unless the peer is given up by force. A refusal for one
+    /// rule is part of the result.
     pub async fn move_roles(
         &self,
         peer: &str,
