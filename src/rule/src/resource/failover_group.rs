@@ -110,7 +110,7 @@ pub struct FailoverGroupStatus {
     /// A number that increases with every change of the roles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<i64>,
-    /// The number of keys whose late writes after a forced failover have been neither accepted nor dismissed.
+    /// The number of keys whose late writes have been neither accepted nor dismissed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub late_writes: Option<i64>,
 }
