@@ -97,7 +97,7 @@ def wipe_and_write_unattended(world: World) -> None:
     """The same, but the operator arrives only after the site has finished its resync."""
     wipe_and_write(world)
     site = world.members[0]
-    world.eventually(f"{site} has reached a peer", lambda: expect(SCRATCH in site.s3.buckets(), "a bucket is missing"))
+    world.eventually(f"{site} has reached a peer", lambda: expect(site.s3.has_bucket(SCRATCH), "a bucket is missing"))
     # The resync may also wait for the operator.
     with suppress(Failure):
         wait("the resync has ended", lambda: not site.report("status").get("refill"), UNATTENDED_SECONDS)

@@ -1,12 +1,13 @@
 """Reads what a site holds, as an S3 client."""
 
 import hashlib
+from contextlib import suppress
 from typing import NamedTuple
 
 import boto3
 from botocore.config import Config
 
-from harness.expect import expect
+from harness.expect import Failure, expect
 from harness.s3 import translated_errors
 
 ACCESS_KEY = "admin"
@@ -49,6 +50,13 @@ class S3:
     @translated_errors()
     def buckets(self) -> list[str]:
         return [bucket["Name"] for bucket in self.reader.list_buckets()["Buckets"]]
+
+    def has_bucket(self, bucket: str) -> bool:
+        """Unlike a listing, this gets an answer from a site that may be incomplete."""
+        with suppress(Failure), translated_errors():
+            self.reader.head_bucket(Bucket=bucket)
+            return True
+        return False
 
     @translated_errors()
     def objects(self, bucket: str) -> dict[str, str]:
