@@ -107,8 +107,8 @@ recovery *ARGS="1-8 10 12 13 15 17 19":
     e2e/recovery/run.sh "${CARGO_TARGET_DIR:-target}/debug/isthmus" {{ARGS}}
 
 # Lose sites behind HAProxy while an operator pastes what they print, and account for every write: `just outages 1-50 --jobs 8`.
-outages *ARGS="1-13":
-    .ci/install clients
+outages *ARGS="1-26":
+    .ci/install applications servers
     cargo build --locked
     e2e/recovery/outages.sh "${CARGO_TARGET_DIR:-target}/debug/isthmus" {{ARGS}}
 

@@ -127,7 +127,8 @@ class Run(unittest.TestCase):
         self.assertIn("Ran 3 of 3 slow tests, with 3 selected ones.", summary)
         jobs = f"--jobs {len(os.sched_getaffinity(0))}"
         self.assertEqual(self.calls("run.sh"), [f"target/debug/isthmus 1 2 6 3 4 8 5 7 10 13 15 12 17 19 {jobs}"])
-        self.assertEqual(self.calls("outages.sh"), [f"target/debug/isthmus 1 2 3 4 5 6 7 8 9 10 11 12 13 {jobs}"])
+        outage_seeds = " ".join(map(str, range(1, 27)))
+        self.assertEqual(self.calls("outages.sh"), [f"target/debug/isthmus {outage_seeds} {jobs}"])
 
     def test_a_step_that_fails_in_the_background_fails_the_run(self) -> None:
         self.assertRegex(self.ci(code=1, FAILING="fixtures"), r"fixtures +FAILED")

@@ -1,6 +1,7 @@
 """Compares what the sites hold and say with what the clients were told."""
 
-from collections.abc import Iterable, Mapping, Sequence
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -8,11 +9,76 @@ from harness.expect import expect
 from recovery.s3 import S3, etag
 from recovery.sites import Site, Violation
 
-from . import promise
+from . import promise, truth
 from .clients import BUCKET
 from .deployment import Deployment
+from .library import Reader
 from .operator import Operator, late_writes
 from .promise import Place
+
+# A site must not take a peer's silence for an answer. This exceeds every deadline that it has for a peer.
+SILENCE_SECONDS = 23
+
+
+def watch(
+    deployment: Deployment, readers: Iterable[Reader], seconds: float = 3, also: Callable[[], None] | None = None
+) -> None:
+    """Sends every kind of request for so long, and at least once. The steps in the background could miss a moment."""
+    chosen = list(readers)
+    deadline = time.monotonic() + seconds
+    while True:
+        if also:
+            also()
+        for reader in chosen:
+            reader.inspect()
+        deployment.check_clients()
+        if time.monotonic() >= deadline:
+            return
+        time.sleep(1)
+
+
+def drain(deployment: Deployment) -> None:
+    """Waits until every site has sent everything. The writers must be paused."""
+    for site in deployment.sites:
+        site.until_succeeds("rule backlog")
+
+
+def change_library(deployment: Deployment, operator: Operator) -> None:
+    """Gives the mirrors something new, which the next fault must not take from them."""
+    deployment.library.change(deployment.active().s3)
+    operator.wait("every site has the library", partial(deployment.library.raise_floor, deployment.sites), interval=0.5)
+
+
+def check_locks(deployment: Deployment) -> int:
+    """Returns how often a lock was granted."""
+    holds = [hold for contender in deployment.contenders.values() for hold in contender.holds]
+    _refuse("locks had two holders", truth.double_holds(holds, deployment.losses))
+    return len(holds)
+
+
+def await_conditional_writes(deployment: Deployment, operator: Operator) -> None:
+    """Waits until each site that takes writes grants a lock and a commit. Refusing all would break no other check."""
+    for site in [deployment.active()] if deployment.has_group else deployment.sites:
+        operator.wait(f"{site} grants a lock", deployment.contenders[site].acquire, interval=0.5)
+        operator.wait(f"{site} accepts a commit", partial(deployment.table.commit, site), interval=0.5)
+
+
+def check_table(deployment: Deployment, operator: Operator) -> int:
+    """Reads the table at every site while no client writes, and returns the number of its rows."""
+    rows: list[str] = []
+
+    def sites_agree() -> bool:
+        rows[:], *others = map(deployment.table.rows, deployment.sites)
+        return all(other == rows for other in others)
+
+    operator.wait("all sites have the same table", sites_agree, interval=1)
+    _refuse("rows of the table are wrong", truth.false_rows(rows, deployment.table.commits, deployment.losses))
+    return len(rows)
+
+
+def _refuse(what: str, violations: Iterable[str]) -> None:
+    if found := list(violations):
+        raise Violation("\n  ".join([f"{len(found)} {what}:", *found[:8]]))
 
 
 def await_delivery(deployment: Deployment, operator: Operator, bucket: str = BUCKET) -> None:
@@ -30,7 +96,6 @@ def await_delivery(deployment: Deployment, operator: Operator, bucket: str = BUC
 
 def check_promise(deployment: Deployment, operator: Operator) -> int:
     """Checks the promise while no client writes, and returns the number of late writes."""
-    active = deployment.active()
     found: dict[Place, str] = {}
 
     def sites_agree() -> bool:
@@ -42,17 +107,17 @@ def check_promise(deployment: Deployment, operator: Operator) -> int:
         return True
 
     operator.wait("all sites hold the same objects", sites_agree)
-    rows = late_writes(active)
+    rows = list({row["version_id"]: row for site in deployment.reviewers() for row in late_writes(site)}.values())
     writes = deployment.clients.writes()
-    late = _late_versions(deployment, [*operator.dismissed, *rows], writes)
-    if violations := list(promise.violations(writes, found, late, deployment.losses)):
-        raise Violation("\n  ".join([f"{len(violations)} keys break the promise:", *violations[:8]]))
+    accounted = [row for row in (*operator.dismissed, *rows) if row["bucket"] in deployment.buckets]
+    late = _late_versions(deployment, accounted, writes)
+    _refuse("keys break the promise", promise.violations(writes, found, late, deployment.losses))
 
     # A listing does not prove that the bytes can be read.
     for (bucket, key), expected in found.items():
         expect(deployment.front.read(bucket, key) == expected, f"{bucket}/{key} differs from its listing")
     for row in rows:
-        if not row["is_delete"]:
+        if row["bucket"] in deployment.buckets and not row["is_delete"]:
             written = {write.etag for write in writes.get((row["bucket"], row["key"]), ())}
             expect(_content(deployment, row) in written, f"no client has sent the late write {row}")
     return len(rows)
@@ -86,7 +151,7 @@ def _objects(s3: S3, buckets: Iterable[str]) -> dict[Place, str]:
 
 
 def await_reminders(deployment: Deployment, operator: Operator) -> None:
-    """Waits until the status of every site mentions the late writes."""
+    """Waits until the status of every site mentions the late writes. Without a group, only some may list any."""
 
     def mentions(site: Site) -> bool:
         answer = site.ask("status")
@@ -94,4 +159,5 @@ def await_reminders(deployment: Deployment, operator: Operator) -> None:
         return True
 
     for site in deployment.sites:
-        operator.wait(f"{site} reports the late writes", partial(mentions, site))
+        if deployment.has_group or late_writes(site):
+            operator.wait(f"{site} reports the late writes", partial(mentions, site))

@@ -4,9 +4,10 @@ import time
 from collections import defaultdict
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from random import Random
+from typing import TYPE_CHECKING
 
 import boto3
 from botocore.config import Config
@@ -14,14 +15,32 @@ from botocore.config import Config
 from harness.expect import Failure, expect, wait
 from harness.s3 import translated_errors
 from recovery.s3 import ACCESS_KEY, SECRET_KEY, etag
-from recovery.stream import repeating
 
+from .background import Step
 from .promise import Place, Write
 
+if TYPE_CHECKING:
+    from mypy_boto3_s3 import S3Client
+
 BUCKET = "data"
+# This bucket has the lock, the table and the uploads, for which promise.py does not account.
+APPLICATIONS = "applications"
+SHORT_TIMEOUT_SECONDS = 4
 # How long each background client waits for an answer. The second one moves on while a site is frozen.
-TIMEOUTS_SECONDS = (60, 4)
+TIMEOUTS_SECONDS = (60, SHORT_TIMEOUT_SECONDS)
 PAUSE_SECONDS = 1.5
+
+
+def connect(port: int, timeout_seconds: int) -> "S3Client":
+    """Returns a client that sends each request once."""
+    return boto3.client(
+        "s3",
+        "us-east-1",
+        endpoint_url=f"http://127.0.0.1:{port}",
+        aws_access_key_id=ACCESS_KEY,
+        aws_secret_access_key=SECRET_KEY,
+        config=Config(retries={"total_max_attempts": 1}, read_timeout=timeout_seconds, proxies={}),
+    )
 
 
 class Client:
@@ -34,14 +53,7 @@ class Client:
         self._random = Random(f"{seed} {name}")
         # The keys whose last request was acknowledged. Any other request could still overtake a later one.
         self._settled: list[Place] = []
-        self._s3 = boto3.client(
-            "s3",
-            "us-east-1",
-            endpoint_url=f"http://127.0.0.1:{port}",
-            aws_access_key_id=ACCESS_KEY,
-            aws_secret_access_key=SECRET_KEY,
-            config=Config(retries={"total_max_attempts": 1}, read_timeout=timeout_seconds, proxies={}),
-        )
+        self._s3 = connect(port, timeout_seconds)
 
     def step(self) -> None:
         """Creates an object, or overwrites or deletes one of the last few."""
@@ -94,12 +106,8 @@ class Clients:
         self.directed = Client(port, "directed", seed, TIMEOUTS_SECONDS[0])
         self._background = [Client(port, f"client{at}", seed, it) for at, it in enumerate(TIMEOUTS_SECONDS)]
 
-    @contextmanager
-    def writing(self) -> Iterator[None]:
-        with ExitStack() as stack:
-            for client in self._background:
-                stack.enter_context(repeating(client.step, PAUSE_SECONDS))
-            yield
+    def steps(self) -> list[Step]:
+        return [(client.step, PAUSE_SECONDS) for client in self._background]
 
     def expect_served_since(self, moment: float) -> None:
         expect(any(client.last_acknowledged > moment for client in self._background), "no client can write")

@@ -1,7 +1,9 @@
-"""Creates the set-up that the guides recommend: replication, a failover group, confirmed starts and a load balancer."""
+"""Creates sites, a load balancer and their clients, with or without a failover group, and with no safety option."""
 
+import itertools
 import re
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -12,10 +14,14 @@ from recovery.network import Network, reserve_port
 from recovery.roles import asks_for_clients, switch
 from recovery.s3 import S3
 from recovery.sites import Site
-from recovery.ways import JOIN, Way
+from recovery.ways import Way
 
-from .clients import BUCKET, Clients
+from .background import Background
+from .clients import APPLICATIONS, BUCKET, Clients
+from .library import READ_PERIOD_SECONDS, Library, Reader
+from .locks import LOCK_PERIOD_SECONDS, Contender
 from .promise import Loss
+from .table import COMMIT_PERIOD_SECONDS, Table
 
 NAMES = ("fra", "ams", "waw")
 
@@ -27,38 +33,72 @@ class Clone(Site):
         file = self._directory / "site.yaml"
         moved = re.sub(r"127\.0\.0\.1:\d+", lambda _: f"127.0.0.1:{reserve_port(self._stack)}", file.read_text())
         file.write_text(moved)
+        self._read_ports()
         self.start()
 
 
 class Deployment:
-    def __init__(self, stack: ExitStack, binary: Path, directory: Path, random: Random, count: int, way: Way) -> None:
-        log(f"Set-up of {count} sites by the way {way}")
+    def __init__(
+        self, stack: ExitStack, binary: Path, directory: Path, random: Random, count: int, way: Way, has_group: bool
+    ) -> None:
+        log(f"Set-up of {count} sites by the way {way}, {'with' if has_group else 'without'} a failover group")
         self.way = way
+        self.has_group = has_group
         self.random = random
+        self.stack = stack
+        self.directory = directory
         self.network = Network()
+        # The buckets for which promise.py accounts.
         self.buckets = [BUCKET]
         # The folder of the keys that the last backlog has written.
         self.prefix = ""
-        # The outages that the product has reported.
+        # The outages that the product has reported, and the crashes.
         self.losses: list[Loss] = []
-        self._stack = stack
         self._binary = binary
+        self._strangers = (f"site{number}" for number in itertools.count(len(NAMES) + 1))
         self.sites = [Site(stack, binary, directory / name, {}) for name in NAMES[:count]]
         self._connect()
-        port = stack.enter_context(haproxy(directory, self.sites))
-        self.front = S3(port)
-        self.clients = Clients(port, random.getrandbits(32))
+        self.front = S3(stack.enter_context(haproxy(directory, self.sites)))
+        self._add_clients()
 
     def _connect(self) -> None:
-        first = self.sites[0]
         self.way.connect(self.network, self.sites)
-        self.way.add_bucket(self.sites, BUCKET)
-        ways.await_order(self.sites, [BUCKET])
-        for site in self.sites:
-            if self.way is JOIN:
-                site.do(f"replicate --all --with {self.others(site)[0]} --read-from-peers --no-wait")
-            site.do(f"failover allow {' '.join(map(str, self.others(site)))}")
-        switch(first, first)
+        for bucket in (BUCKET, APPLICATIONS):
+            self.way.add_bucket(self.sites, bucket)
+        ways.await_order(self.sites, [BUCKET, APPLICATIONS])
+        if self.has_group:
+            for site in self.sites:
+                site.do(f"failover allow {' '.join(map(str, self.others(site)))}")
+            switch(self.sites[0], self.sites[0])
+
+    def _add_clients(self) -> None:
+        self.library = Library(BUCKET, self.random.random())
+        self.library.fill(self.sites[0].s3)
+        self.table = Table()
+        wait("the table exists", partial(self.table.create, self.sites[0]), interval=0.5)
+        wait("every site has the library", partial(self.library.raise_floor, self.sites), interval=0.5)
+
+        # These clients ask each site directly, whatever its role and its health URL say.
+        ports = {site.name: site.s3.port for site in self.sites} | {"the balancer": self.front.port}
+        self._readers = {name: Reader(self.library, name, port) for name, port in ports.items()}
+        self.readers = Background((reader.step, READ_PERIOD_SECONDS) for reader in self._readers.values())
+        self.contenders = {site: Contender(site) for site in self.sites}
+        locking = [(contender.step, LOCK_PERIOD_SECONDS) for contender in self.contenders.values()]
+        committing = [(partial(self.table.commit, site), COMMIT_PERIOD_SECONDS) for site in self.sites]
+
+        self.clients = Clients(self.front.port, self.random.getrandbits(32))
+        self.writers = Background([*self.clients.steps(), *locking, *committing])
+
+    def reader(self, site: Site) -> Reader:
+        return self._readers[site.name]
+
+    def count_answers(self) -> int:
+        return sum(reader.answers for reader in self._readers.values())
+
+    def check_clients(self) -> None:
+        """Raises what a client in the background has found."""
+        self.readers.check()
+        self.writers.check()
 
     def others(self, site: Site) -> list[Site]:
         return [other for other in self.sites if other is not site]
@@ -70,14 +110,22 @@ class Deployment:
         return list(filter(asks_for_clients, self.awake()))
 
     def active(self) -> Site:
-        """Waits until exactly one site asks for writes."""
+        """Waits until exactly one site asks for writes. Without a group, returns the first that does."""
 
         def only() -> Site:
             found = self.writable()
-            expect(len(found) == 1, f"these ask for writes: {', '.join(map(str, found))}")
+            expect(len(found) == 1 if self.has_group else found, f"these ask for writes: {', '.join(map(str, found))}")
             return found[0]
 
         return wait("one site is active", only, interval=0.5)
 
+    def reviewers(self) -> list[Site]:
+        """Returns the sites that together list all late writes. Without a group, only those concerned know them."""
+        return [self.active()] if self.has_group else self.sites
+
+    def stranger(self, *options: str) -> Site:
+        """Starts a site that is connected to nothing."""
+        return Site(self.stack, self._binary, self.directory / next(self._strangers), {}, *options)
+
     def clone(self, snapshot: Path) -> Site:
-        return Clone(self._stack, self._binary, snapshot.rename(snapshot.with_name(f"copy-of-{snapshot.stem}")), {})
+        return Clone(self.stack, self._binary, snapshot.rename(snapshot.with_name(next(self._strangers))), {})

@@ -1,18 +1,18 @@
 """The faults of a run, and what the operator may do between them. Each ends with all sites running and connected."""
 
-import re
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from harness.expect import expect
+from harness.expect import Failure, expect
+from harness.s3 import translated_errors
 from recovery.roles import asks_for_clients
 from recovery.sites import Site, Violation
 
 from . import checks
-from .clients import BUCKET, PAUSE_SECONDS
+from .clients import BUCKET, PAUSE_SECONDS, SHORT_TIMEOUT_SECONDS, connect
 from .deployment import Deployment
 from .operator import Operator, group_report
 from .promise import Loss
@@ -27,7 +27,7 @@ STEADY_POLLS = 4
 
 def killed(deployment: Deployment, operator: Operator) -> None:
     """The active site dies with a backlog, is replaced, and returns."""
-    _kill_and_replace(deployment, operator).start()
+    kill_and_replace(deployment, operator).start()
 
 
 def killed_with_new_bucket(deployment: Deployment, operator: Operator) -> None:
@@ -58,18 +58,34 @@ def killed_without_order(deployment: Deployment, operator: Operator) -> None:
     for standby in deployment.others(active):
         operator.wait(f"{standby} knows that {UNORDERED} is unordered", partial(knows, standby))
     _let_clients_send()
-    _kill_and_replace(deployment, operator, UNORDERED).start()
+    kill_and_replace(deployment, operator, UNORDERED).start()
     expect(operator.pasted["undo"] or operator.pasted["restore"], f"`force` has printed no command for {UNORDERED}")
 
 
 def killed_twice(deployment: Deployment, operator: Operator) -> None:
     """The site that has taken over dies too. With two sites, the first one has returned by then."""
-    first = _kill_and_replace(deployment, operator)
+    first = kill_and_replace(deployment, operator)
     if len(deployment.sites) == 2:
         first.start()
         operator.settle()
-    _kill_and_replace(deployment, operator)
+    kill_and_replace(deployment, operator)
     _start_all(deployment)
+
+
+def restarted_alone(deployment: Deployment, operator: Operator) -> None:
+    """The replaced site gets its power back before its network. It must not be a second active site."""
+    lost = kill_and_replace(deployment, operator)
+
+    def takes_no_writes() -> None:
+        if asks_for_clients(lost):
+            raise Violation(f"{lost} was replaced, but asks for clients after its restart")
+        with suppress(Failure), translated_errors():
+            connect(lost.s3.port, SHORT_TIMEOUT_SECONDS).put_object(Bucket=BUCKET, Key="second-active", Body=b"lost")
+            raise Violation(f"{lost} was replaced, but acknowledges a write after its restart")
+
+    with deployment.network.isolating(lost.name):
+        lost.start()
+        checks.watch(deployment, [deployment.reader(lost)], checks.SILENCE_SECONDS, takes_no_writes)
 
 
 def all_killed(deployment: Deployment, operator: Operator) -> None:
@@ -159,21 +175,6 @@ def wiped_standby(deployment: Deployment, _: Operator) -> None:
     deployment.random.choice(deployment.others(deployment.active())).wipe(deployment.random.random() < 0.5)
 
 
-def copied(deployment: Deployment, operator: Operator) -> None:
-    """Somebody starts a copy of a site beside it, for example to test a backup. That must be reported."""
-    original = deployment.random.choice(deployment.sites)
-    peer = deployment.others(original)[0]
-    clone = deployment.clone(original.snapshot())
-
-    def is_reported() -> bool:
-        answer = peer.ask("status")
-        expect(re.search(r"(second|another|two) process", answer.text), str(answer))
-        return True
-
-    operator.wait(f"{peer} reports the copy", is_reported)
-    clone.kill()
-
-
 def unconfirmed_standby(deployment: Deployment, operator: Operator) -> None:
     """A standby turns confirmed starts off, which must have no effect while one site is active."""
     standby = deployment.random.choice(deployment.others(deployment.active()))
@@ -187,8 +188,8 @@ def unconfirmed_standby(deployment: Deployment, operator: Operator) -> None:
 
 
 def review(deployment: Deployment, operator: Operator) -> None:
-    """The operator asks any site and then the active one for the late writes, and does as they say."""
-    for site in (deployment.random.choice(deployment.sites), deployment.active()):
+    """The operator asks any site and then those that must know for the late writes, and does as they say."""
+    for site in (deployment.random.choice(deployment.sites), *deployment.reviewers()):
         operator.review(site)
 
 
@@ -198,6 +199,15 @@ def fail_back(deployment: Deployment, _: Operator) -> None:
     for member in deployment.sites:
         member.until_ready_to_switch()
     site.change_roles(f"failover switch {target}")
+
+
+def kill_and_replace(deployment: Deployment, operator: Operator, bucket: str = BUCKET) -> Site:
+    """Returns the site that has died with a backlog, once the clients write at its successor."""
+    with _backlog(deployment, operator, bucket) as lost:
+        lost.kill()
+    operator.restore_service([site for site in deployment.sites if not site.is_awake])
+    _write_again(deployment, operator, bucket)
+    return lost
 
 
 @contextmanager
@@ -229,14 +239,6 @@ def _let_clients_send() -> None:
     time.sleep(PAUSE_SECONDS)
 
 
-def _kill_and_replace(deployment: Deployment, operator: Operator, bucket: str = BUCKET) -> Site:
-    with _backlog(deployment, operator, bucket) as lost:
-        lost.kill()
-    operator.restore_service([site for site in deployment.sites if not site.is_awake])
-    _write_again(deployment, operator, bucket)
-    return lost
-
-
 def _take_snapshot(deployment: Deployment) -> Path:
     snapshot = deployment.active().snapshot()
     time.sleep(SNAPSHOT_AGE_SECONDS)
@@ -244,7 +246,7 @@ def _take_snapshot(deployment: Deployment) -> Path:
 
 
 def _destroy_and_replace(deployment: Deployment, operator: Operator) -> Site:
-    lost = _kill_and_replace(deployment, operator)
+    lost = kill_and_replace(deployment, operator)
     deployment.losses[-1].is_destroyed = True
     return lost
 

@@ -12,6 +12,7 @@ from harness.expect import Failure, expect, log, wait
 from recovery.remedies import Remedy, commands
 from recovery.sites import REFUSED, Answer, Site, Violation
 
+from .clients import APPLICATIONS
 from .deployment import Deployment
 from .promise import Loss
 
@@ -21,7 +22,7 @@ REFUSALS_MAX = 3
 # A standby needs a few seconds to notice that the active site has stopped serving.
 FALSE_CALMS_MAX = 4
 # The other commands in a status only show something, or give up data.
-REPAIRS = re.compile(r"failover (force|switch|confirm|allow)|rule (resume|retry)|bucket resolve")
+REPAIRS = re.compile(r"failover (force|switch|confirm|allow|take-over)|rule (resume|retry)|bucket resolve")
 REVIEWS = re.compile(r"failover late-writes .*--(accept|dismiss) (\S+)")
 UNDOS = re.compile(r"failover late-writes .*--undo|bucket restore")
 
@@ -33,7 +34,7 @@ class Operator:
         self.pasted: Counter[str] = Counter()
         self._deployment = deployment
         self._sites = {site.name: site for site in deployment.sites}
-        self._timeout_seconds = timeout_seconds
+        self.timeout_seconds = timeout_seconds
         # It is used as often as the timing demands, so the events must not share it.
         self._random = Random(deployment.random.random())
         self._known_outages: set[tuple[str, int]] = set()
@@ -48,7 +49,7 @@ class Operator:
         self.tend("a client can write", lambda: self._deployment.clients.expect_served_since(began + 1), lost)
 
     def tend(self, goal: str, check: Callable[[], object], lost: Collection[Site] = ()) -> None:
-        """Follows `failover status` until the check raises no Failure."""
+        """Follows `failover status`, or `status` if there is no group, until the check raises no Failure."""
 
         def attempt() -> bool:
             try:
@@ -84,7 +85,13 @@ class Operator:
             self.wait(f"{site} is healthy", partial(is_healthy, site))
 
     def wait(self, goal: str, probe: Callable[[], object], interval: float = POLL_SECONDS) -> None:
-        wait(goal, probe, self._timeout_seconds, interval)
+        """A false answer that a client gets meanwhile ends the wait, because it explains more than a timeout."""
+
+        def attempt() -> object:
+            self._deployment.check_clients()
+            return probe()
+
+        wait(goal, attempt, self.timeout_seconds, interval)
 
     def finish_failover(self) -> None:
         while self._follow_ups:
@@ -99,17 +106,20 @@ class Operator:
             if not advised:
                 return
             remedy = min(advised, key=lambda it: "--dismiss" in it.command)
+            # The manual warns against accepting the files of a table that has changed since.
+            command = remedy.command.replace(f"--accept {APPLICATIONS}", f"--dismiss {APPLICATIONS} --yes")
+            done.add(remedy)
+            remedy = remedy._replace(command=command)
             if target := re.search(r"--dismiss (\S+)", remedy.command):
                 self.dismissed += [it for it in late_writes(site) if it["bucket"] == target[1]]
             self._paste_strictly(remedy)
-            done.add(remedy)
             # A standby's list follows the decision a moment later.
             site = self._sites[remedy.site]
 
     def _look(self, lost: Collection[Site]) -> Answer:
         """Reads the status at one site, compares it with what a client gets, and acts on it."""
         site = self._random.choice([site for site in self._deployment.awake() if site not in lost])
-        answer = site.ask("failover status")
+        answer = site.ask("failover status" if self._deployment.has_group else "status")
         is_false_calm = answer.code == 0 and not self._deployment.writable()
         self._false_calms[site.name] = self._false_calms[site.name] + 1 if is_false_calm else 0
         if self._false_calms[site.name] >= FALSE_CALMS_MAX:
@@ -129,7 +139,7 @@ class Operator:
         self._refusals[remedy] = self._refusals[remedy] + 1 if _is_refusal(result) else 0
         if self._refusals[remedy] >= REFUSALS_MAX:
             raise Violation(f"{answer.site} keeps printing a command that is refused: {result}")
-        if remedy.command.startswith("failover force") and not _is_refusal(result):
+        if self._deployment.has_group and remedy.command.startswith("failover force") and not _is_refusal(result):
             self._note_losses(self._sites[remedy.site], began)
             self._follow_ups += [it for it in commands(result, self._sites) if UNDOS.match(it.command)]
 
@@ -138,6 +148,8 @@ class Operator:
             return False
         if remedy.command.startswith("failover force"):
             return set(re.findall(r"--lost (\w+)", remedy.command)) <= {site.name for site in lost}
+        if remedy.command.startswith("failover take-over"):
+            return remedy.command.split()[2] in {site.name for site in lost}
         if remedy.command.startswith("failover confirm"):
             return bool(lost) and "no failover was forced" in answer.text.lower()
         return "if it has no failover group" not in answer.text

@@ -39,6 +39,8 @@ class Loss:
     # From when the site could or should have acknowledged nothing more.
     until: float = math.inf
     is_destroyed: bool = False
+    # Whether the site has only crashed, and no operator has given up anything.
+    is_crash: bool = False
 
     def covers(self, write: Write) -> bool:
         return self.since <= write.ended <= self.until

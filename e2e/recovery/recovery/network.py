@@ -64,6 +64,14 @@ class Network:
         log(f"  {caller} can connect to {callee} again")
 
     @contextmanager
+    def slowed(self, mbit: float) -> Iterator[None]:
+        log(f"  the lines carry only {mbit} Mbit/s")
+        self.mbit = mbit
+        yield
+        self.mbit = None
+        log("  the lines are fast again")
+
+    @contextmanager
     def _cut(self, selects: Callable[[Route], bool]) -> Iterator[None]:
         self._call(self._begin_cut(selects))
         yield

@@ -71,6 +71,9 @@ class Site:
 
     def _create(self, *options: str) -> None:
         self.start("--listen", "127.0.0.1:0", "--address", "127.0.0.1", *options)
+        self._read_ports()
+
+    def _read_ports(self) -> None:
         addresses = re.findall(r'(\w*listen): "[\d.]+:(\d+)', (self._directory / "site.yaml").read_text())
         self._ports = {key: int(port) for key, port in addresses}
         self.peer_port = self._ports["peer_listen"]
@@ -131,7 +134,14 @@ class Site:
     def add_resource(self, kind: str, name: str, **spec: object) -> None:
         log(f"  {self} gets the {kind} {name}: {spec}")
         head = {"apiVersion": "replication.isthmus.dev/v1alpha1", "kind": kind, "metadata": {"name": name}}
-        self._write_rules(f"{name}.yaml", json.dumps(head | {"spec": {"siteRef": {"name": self.name}, **spec}}))
+        owner = {} if kind == "Peer" else {"siteRef": {"name": self.name}}
+        self._write_rules(f"{name}.yaml", json.dumps(head | {"spec": {**owner, **spec}}))
+
+    def add_secret(self, name: str, **values: str) -> None:
+        folder = self._directory / "refs/secrets" / name
+        folder.mkdir(parents=True)
+        for key, value in values.items():
+            (folder / key).write_text(value)
 
     def add_grant(self, peer: "Site", bucket: str) -> None:
         """Edits the Peer that the invitation has written."""
@@ -184,6 +194,23 @@ class Site:
         if answer.code not in (*RESULT_CODES, REFUSED) or PANIC.search(result.stderr):
             raise Violation(str(answer))
         return answer
+
+    @contextmanager
+    def running(self, command: str) -> Iterator[subprocess.Popen[bytes]]:
+        """Runs a command beside the body, and ends it afterwards. Its output goes to the site's log."""
+        self.announce(f"{command} &")
+        with self._log.open("a") as output:
+            process = subprocess.Popen(
+                [self._binary, *shlex.split(command)],
+                cwd=self._directory.parent,
+                env=self._environment | {"ISTHMUS_SITE": self.name},
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+            )
+        with process, ExitStack() as stack:
+            stack.callback(process.kill)
+            yield process
 
     def until_succeeds(self, command: str, timeout_seconds: float = TIMEOUT_SECONDS) -> Answer:
         """Repeats a command until it exits with 0."""
@@ -257,8 +284,8 @@ class Site:
         snapshot.rename(self._directory)
         self.start()
 
-    def wipe(self, loses_journal: bool) -> None:
-        """Restarts the site on empty drives."""
+    def wipe(self, loses_journal: bool, is_declared: bool = True) -> None:
+        """Restarts the site on empty drives. Unless the loss is declared, the site must find it out by itself."""
         if self._process:
             self.kill()
         log(f"  {self} loses its drives{' and its journal' if loses_journal else ''}")
@@ -268,7 +295,19 @@ class Site:
         if loses_journal:
             for file in self._directory.glob("journal.sqlite*"):
                 file.unlink()
-        self.start("--new-store")
+        self.start(*(["--new-store"] if is_declared else []))
+
+    def replace(self, *options: str) -> None:
+        """Destroys the site, and creates a new one with its name and its addresses."""
+        ports = self._ports
+        self.destroy()
+        self._create(*options)
+        self.kill()
+        moves = {str(port): str(ports[key]) for key, port in self._ports.items()}
+        for file in (self._directory / "site.yaml", self._directory / "rules/site.yaml"):
+            file.write_text(re.sub(r"(?<=:)\d+", lambda port: moves.get(port[0], port[0]), file.read_text()))
+        self._read_ports()
+        self.start(*options)
 
     def destroy(self) -> None:
         """Leaves nothing of the site but its log."""
