@@ -206,7 +206,7 @@ impl Standby {
             }
             node.send_events_to(&self.settings, &self.node.event_connections);
             node.events.set_allowed_buckets(&current.event_receivers);
-            volumes::wait_if_empty(&node.objects).await;
+            volumes::load_completeness(&node.objects).await;
             drop(timeout(KEYS_WAIT_MAX, node.read_master_keys()).await);
             node.deferred_buckets = node.try_buckets(current).await;
             drop(node.accounts.read_made().await);
