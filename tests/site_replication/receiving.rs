@@ -140,6 +140,7 @@ async fn the_first_write_to_a_selected_bucket_has_a_version_id_even_without_a_re
     fra.share(&["ams"], json!({"buckets": {"exclude": ["scratch"]}}));
     ams.share(&["fra"], json!({}));
     fra.until_in_sync().await;
+    fra.until_lacks_nothing().await;
     fra.kill().await;
     fra.processes[1].spawn();
     wait::until("the store answers", async || fra.s3.list_buckets().send().await.is_ok()).await;
