@@ -15,6 +15,7 @@ use crate::state::outages::hides_late_writes;
 use isthmus_backend::{Applied, Store};
 use isthmus_drill::is_canary;
 use isthmus_journal::Journal;
+use isthmus_link::cover::is_disposable;
 use isthmus_peer::channel::SiteChannel;
 use isthmus_peer::client::Dial;
 use parking_lot::Mutex;
@@ -197,7 +198,11 @@ impl Unsent {
         let site = origin.as_str();
         let Start { first_at, last_at: started_at, heard_at } = self.record.start_of(site)?;
         let is_of_earlier_run = (first_at..started_at).contains(&hlc.millis());
-        if !is_of_earlier_run || is_canary(bucket) || self.store().external().is_some() {
+        if !is_of_earlier_run || self.store().external().is_some() {
+            return None;
+        }
+        // No client relies on the test objects of a drill, and a cover could outlast its cleanup.
+        if is_canary(bucket) || is_disposable(&version.key) {
             return None;
         }
 
