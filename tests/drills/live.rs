@@ -281,6 +281,7 @@ async fn a_live_drill_is_refused_while_the_link_back_is_suspended() {
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     harness::ended(&ams.cli(&["rule", "suspend", "orders-a"]).await, 0);
+    ams.until_status("the link is suspended", |it| it.links.iter().any(|link| link.state == "suspended")).await;
 
     let (code, text) = ended(fra, &[&LIVE[..], &["--duration", "1s"]].concat()).await;
     assert!(code != 0 && text.contains("rule orders-a at site ams is suspended"), "{text}");

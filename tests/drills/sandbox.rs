@@ -40,6 +40,9 @@ pub async fn let_drill(fleet: &Fleet) {
     for site in &fleet.sites {
         site.ready().await;
     }
+    for site in &fleet.sites {
+        site.until_lacks_nothing().await;
+    }
 }
 
 fn rewrite(site: &Site, peer: &str, from: &str, to: &str) {

@@ -16,6 +16,7 @@ pub(super) async fn prepare(fra: &Site, ams: &Site, options: &str) {
     fra.put(BUCKET, "first").await;
     ams.until_has(BUCKET, "first").await;
     for site in [fra, ams] {
+        site.until_lacks_nothing().await;
         site.run(format!("failover allow {options}").trim(), 0).await;
     }
 }

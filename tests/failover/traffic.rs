@@ -410,7 +410,8 @@ async fn with_reads_from_peers_a_new_object_is_read_before_it_has_arrived() {
     ams.until_succeeds("replicate --all --with fra --no-wait").await;
     fra.create_bucket(BUCKET).await;
     fra.put(BUCKET, "first").await;
-    ams.until_has(BUCKET, "first").await;
+    until_received(ams).await;
+    ams.until_lacks_nothing().await;
     set_rule(fra, ams, json!({"bandwidthLimit": "16Ki"})).await;
     write_backlog(fra).await;
     let head = || ams.s3.head_object().bucket(BUCKET).key("fra/7").send();

@@ -336,6 +336,10 @@ async fn reads_are_proxied_one_hop_only_for_unknown_objects_and_never_for_verifi
             "readFromPeers": "Enabled", "replicate": {"existingObjects": "Disabled"}});
         site.write_resource("ReplicationRule", &format!("to-{peer}"), spec);
     }
+    // The buckets were filled separately, so their links wait for a merge.
+    for (site, peer) in [(fra, "ams"), (ams, "fra"), (ams, "waw"), (waw, "ams")] {
+        site.until_succeeds(&format!("bucket resolve {BUCKET} --merge-with {peer}")).await;
+    }
     fra.until_has(BUCKET, "near").await;
     ams.until_has(BUCKET, "far").await;
     let get = |key: &str| fra.s3.get_object().bucket(BUCKET).key(key);
