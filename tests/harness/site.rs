@@ -164,7 +164,7 @@ impl Site {
     /// Waits until a new site has heard its peers and has their data, so that it can answer without them.
     pub async fn until_lacks_nothing(&self) {
         self.until_status("the site has no gap", |report| {
-            report.findings().iter().all(|finding| finding.code != Code::MayBeIncomplete)
+            report.findings().iter().all(|finding| !matches!(finding.code, Code::Starting | Code::MayBeIncomplete))
         })
         .await;
     }

@@ -138,7 +138,12 @@ impl CompletenessCheck {
             let peer = self.peer_name(&gap.source);
             let resource = if peer.is_empty() { format!("Site/{}", self.site.name) } else { format!("Peer/{peer}") };
             let is_recovery = gap.brings_old_versions() && !peer.is_empty();
-            let code = if is_recovery { Code::NotRecovered } else { Code::MayBeIncomplete };
+            let code = match gap.cause {
+                // Every new site has this gap until its first check is saved.
+                Cause::Unchecked => Code::Starting,
+                _ if is_recovery => Code::NotRecovered,
+                _ => Code::MayBeIncomplete,
+            };
             let condition = Condition::new(&resource, code, decide::describe(gap, &peer));
             if !all.contains(&condition) {
                 all.push(condition);
