@@ -120,6 +120,9 @@ async fn objects_that_both_sites_had_before_versioning_survive_and_are_listed_as
     let contents = async |site, key| versions(site, key).await.into_iter().map(|(_, text)| text).collect::<Vec<_>>();
 
     fleet.reshape(one_way()).await;
+    let merge = format!("bucket resolve {BUCKET} --merge-with ams");
+    fra.until_prints("status", &["no common past", &merge]).await;
+    fra.run(&merge, 0).await;
     fleet.drained(TIMEOUT).await;
     for key in ["newer-at-ams", "newer-at-fra"] {
         assert_eq!(contents(&ams, key).await, ["newer", "older"], "{key}");
