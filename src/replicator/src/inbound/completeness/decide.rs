@@ -143,7 +143,7 @@ pub(super) fn describe(gap: &Gap, peer: &str) -> String {
         Cause::NoSource => format!("this site replaces a lost one; join a site that has the data, or else {confirm}"),
         Cause::Restore => format!(
             "this site has not got back everything from its copy at {peer}; run `isthmus peer restore {peer}`, or if that \
-             copy is gone, {confirm}"
+             copy is gone, or to serve what has arrived, {confirm}"
         ),
         Cause::Unheard => format!(
             "this site started on empty drives, and {peer} has not said whether it holds earlier data; if it holds none \
