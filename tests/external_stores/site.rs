@@ -197,6 +197,9 @@ async fn survives_kills(store: &Endpoint, options: &str) {
     fs::remove_dir_all(pair.ams.dir.join("drive")).unwrap();
     pair.ams.edit("site.yaml", "buckets: []", &format!("buckets: [{{name: {bucket}, versioning: true}}]"));
     pair.ams.start_with("serve ams --new-store").await;
+    pair.verify(bucket).await;
+    let lists = async || pair.ams.s3.list_object_versions().bucket(bucket).send().await.is_ok();
+    pair.ams.until("the resync has ended", lists).await;
     pair.assert_same(bucket).await;
     assert_eq!(read(&pair.ams.s3, bucket).await, before);
 

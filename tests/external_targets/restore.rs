@@ -292,6 +292,11 @@ async fn damaged_blobs_are_not_restored_even_from_a_copy_without_records() {
     let new = site(dir.path(), "new", "", RULE, |site| connect_azure(site, &azure)).await;
     let partial = new.run(RESTORE, 1).await;
     assert!(partial.starts_with("PARTIAL  bucket orders: 3 versions not restored"), "{partial}");
+
+    // The site lists a part of the bucket only on an operator's word.
+    assert!(new.s3.list_objects_v2().bucket("orders").send().await.is_err());
+    new.until_degraded("isthmus failover confirm").await;
+    new.run("failover confirm", 0).await;
     let restored = current(&new.s3).await;
     assert_eq!(Vec::from_iter(restored.keys()), ["b/ü+ %&", "described", "folder/", "old-intact"]);
     assert_eq!(restored["old-intact"], original["old-intact"]);

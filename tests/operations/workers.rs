@@ -37,6 +37,7 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
             && is(site, "bucket-check/orders/ams", WorkerState::Idle).await
             && is(site, "consumer-cleanup", WorkerState::Done).await
             && is(site, "received/ams", WorkerState::Idle).await
+            && worker(site, "data-loss-check").await.is_some()
             && worker(site, "rule-windows/ams").await.is_some()
     })
     .await;
@@ -52,7 +53,7 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
     assert_eq!(
         names(&report.replicator),
         "bucket-check/orders/ams catch-up-check \
-         certificate/peer-listener certificate/peer/ams changed-buckets consumer-cleanup destinations \
+         certificate/peer-listener certificate/peer/ams changed-buckets consumer-cleanup data-loss-check destinations \
          drill-cleanup drill-deadlines health/consumers health/journal health/store jobs journal-reload lag-history \
          lifecycle-sources link-leases link-planner lost-versions migrations peer-users received/ams resources restores \
          resync rule-windows/ams site-replication stale-chunks store-users suspensions unsent-versions \

@@ -218,6 +218,7 @@ async fn a_drill_fails_if_a_handover_lifts_its_fence<const NODES: usize>(sites: 
     };
     for _ in 0..ATTEMPTS {
         sites.a.until_exits("status", 0, "HEALTHY").await;
+        sites.b.until_status("the link back is live", |site| site.links.iter().all(|link| link.state == "live")).await;
         let line = "failover drill run b --type site-loss --duration 2m --scope live --rule orders --confirm orders";
         let mut drill = sites.command(line).spawn().unwrap();
         until("the bucket is fenced", &[], async || drill.try_wait().unwrap().is_some() || is_fenced().await).await;
