@@ -1,7 +1,7 @@
 //! Tells a member that has joined empty of which buckets it has no first copy yet, so that it does not list a part of one.
 use super::progress::Progress;
-use super::sender::Sender;
-use isthmus_backend::{Error, ProvisionRequest};
+use crate::sharing::members::Members;
+use isthmus_backend::{Error, ProvisionRequest, Store};
 use isthmus_drill::is_canary;
 use std::collections::BTreeSet;
 
@@ -9,15 +9,20 @@ use std::collections::BTreeSet;
 const NAMED_MAX: usize = 64;
 
 /// Returns the buckets with versions that the links to a peer have not copied yet, or `None` if that peer is not a member.
-pub(super) async fn uncopied(sender: &Sender, peer: &str, progress: Option<&Progress>) -> Option<BTreeSet<String>> {
-    if !sender.members.with(peer, |member, _| member.sends)? {
+pub(super) async fn uncopied(
+    store: &dyn Store,
+    members: &Members,
+    peer: &str,
+    progress: Option<&Progress>,
+) -> Option<BTreeSet<String>> {
+    if !members.with(peer, |member, _| member.sends)? {
         return Some(BTreeSet::new());
     }
 
     // Until the sites have compared their buckets, any of them may turn out to be shared.
     let candidates = match progress.filter(|progress| progress.table.listed_at.is_some()) {
         Some(progress) => Some(progress.uncopied.clone()),
-        None => local_buckets(sender).await,
+        None => local_buckets(members).await,
     };
     let Some(candidates) = candidates.filter(|all| all.len() <= NAMED_MAX) else {
         return Some(BTreeSet::from(["*".to_owned()]));
@@ -25,7 +30,7 @@ pub(super) async fn uncopied(sender: &Sender, peer: &str, progress: Option<&Prog
 
     let mut due = BTreeSet::new();
     for bucket in candidates {
-        let is_empty = match sender.status.store.list_versions(&bucket, None, 1).await {
+        let is_empty = match store.list_versions(&bucket, None, 1).await {
             Ok(first) => first.is_empty(),
             Err(error) => matches!(error, Error::NoSuchBucket(_)),
         };
@@ -37,7 +42,7 @@ pub(super) async fn uncopied(sender: &Sender, peer: &str, progress: Option<&Prog
 }
 
 /// Lists the buckets of clients, or returns `None` if the store does not answer.
-async fn local_buckets(sender: &Sender) -> Option<BTreeSet<String>> {
-    let list = sender.members.provisioning.as_ref()?.provision(ProvisionRequest::List).await.ok()??;
+async fn local_buckets(members: &Members) -> Option<BTreeSet<String>> {
+    let list = members.provisioning.as_ref()?.provision(ProvisionRequest::List).await.ok()??;
     Some(list.buckets.iter().filter(|bucket| !list.reserved.contains_key(*bucket)).cloned().collect())
 }

@@ -1,5 +1,6 @@
 //! The sending side: tells each peer how far the links to it have got, and whether this site can take its clients.
 use super::catch_up::Offer;
+use super::first_copy;
 use super::progress::Progress;
 use crate::monitoring::elsewhere::Elsewhere;
 use crate::monitoring::link_status::LinkStatus;
@@ -105,7 +106,7 @@ impl Sender {
         let remembers = remembered.is_some();
         let mark = remembered.filter(|_| request.wants_mark && has_copies);
         let uncopied = if request.wants_uncopied {
-            Box::pin(super::first_copy::uncopied(self, &caller.peer, progress.as_ref())).await
+            Box::pin(first_copy::uncopied(&*self.status.store, &self.members, &caller.peer, progress.as_ref())).await
         } else {
             None
         };
