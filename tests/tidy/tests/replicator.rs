@@ -23,7 +23,8 @@ fn files_form_no_cycle_except_a_parent_with_its_descendants() {
 
 #[test]
 fn only_the_commands_know_the_replicator() {
-    let commands = ["contents", "deletes", "history", "recoverable", "restores", "roles", "sites", "status", "verify"];
+    let commands =
+        ["confirm", "contents", "deletes", "history", "recoverable", "restores", "roles", "sites", "status", "verify"];
     let is_command = |file: &String| commands.iter().any(|command| file.starts_with(&format!("commands/{command}")));
     let names_it =
         |code: &String| paths(code).iter().any(|path| path.len() > 1 && path.iter().any(|name| name == "Replicator"));
