@@ -2,6 +2,7 @@
 //! and a connection to the API server that tests can interrupt.
 use super::cluster::Api;
 use crate::harness::{self, Process, Site, free_ports, http};
+use crate::wait;
 use aws_sdk_s3::types::{Tag, Tagging};
 use serde_json::{Value as Json, json};
 use std::fs;
@@ -293,9 +294,11 @@ impl Installation {
         self.s3.delete_object().bucket(BUCKET).key(key).send().await.expect("delete an object");
     }
 
-    /// Every version the bucket shows, markers too: key, version id, whether it is the latest.
+    /// Every version the bucket shows, markers too: key, version id, whether it is the latest. A site that may be
+    /// incomplete refuses the listing, so this waits until it answers.
     pub async fn versions(&self) -> Vec<(String, String, bool)> {
-        let list = self.s3.list_object_versions().bucket(BUCKET).send().await.expect("list the versions");
+        let request = async || anyhow::Ok(self.s3.list_object_versions().bucket(BUCKET).send().await?);
+        let list = wait::within(TIMEOUT, request).await;
         assert_eq!(list.is_truncated(), Some(false), "one page holds all");
         let objects = list.versions().iter().map(|v| (v.key(), v.version_id(), v.is_latest()));
         let markers = list.delete_markers().iter().map(|m| (m.key(), m.version_id(), m.is_latest()));
@@ -306,8 +309,9 @@ impl Installation {
     }
 
     pub async fn count(&self, prefix: &str) -> usize {
-        let list = self.s3.list_objects_v2().bucket(BUCKET).prefix(format!("{prefix}/")).send().await;
-        list.expect("list the bucket").contents().len()
+        let request =
+            async || anyhow::Ok(self.s3.list_objects_v2().bucket(BUCKET).prefix(format!("{prefix}/")).send().await?);
+        wait::within(TIMEOUT, request).await.contents().len()
     }
 
     pub async fn until_holds(&self, prefix: &str, count: usize) {
