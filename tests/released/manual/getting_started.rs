@@ -72,6 +72,10 @@ async fn the_getting_started_pages_lead_to_the_three_promises_of_the_readme() {
     Box::pin(changes_arrive_in_order(&mut reader)).await;
     Box::pin(mistakes_are_undone_at_both_sites(&mut reader)).await;
     Box::pin(a_failover_loses_no_write(&mut reader)).await;
+
+    // A standby cannot remove its active site.
+    reader.run("isthmus failover active-active --site ams").await;
+    reader.until("isthmus failover status --site fra", "ACTIVE").await;
     reader.open("docs/guides/site-replication.md", "Remove a site");
     reader.finish().await;
 }
