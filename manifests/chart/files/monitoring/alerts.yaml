@@ -155,7 +155,7 @@ spec:
           expr: >-
             sum by (site, bucket) (increase(isthmus_conflicts_total{kind="conditional_write"}[1h])) > 0
           labels: {severity: critical}
-          annotations: {summary: "Conditional writes to one key of bucket {{ $labels.bucket }} succeeded at two sites, so a commit or lock may be lost; set conditionalWrites", runbook: docs/operations/alerts.md#isthmusconditionalwriteconflict}
+          annotations: {summary: "Conditional writes to one key of bucket {{ $labels.bucket }} succeeded at two sites, so a commit or lock may be lost; see isthmus rule conflicts", runbook: docs/operations/alerts.md#isthmusconditionalwriteconflict}
         - alert: IsthmusNoDecidingSite
           expr: >-
             max by (site, rule, bucket) (isthmus_rule_conditional_writes_available) == 0

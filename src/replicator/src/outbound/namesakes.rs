@@ -144,7 +144,7 @@ impl NamesakeCheck {
         let (bucket, peer) = (link.bucket, &self.peer);
         let message = format!(
             "bucket {bucket} and its destination at {peer} both hold objects, and have no common past; remove the rule, or merge \
-             their objects for good with `isthmus bucket resolve {bucket} --merge-with {peer}`"
+             their objects permanently with `isthmus bucket resolve {bucket} --merge-with {peer}`"
         );
         Some(ReasonCode::BucketsUnrelated.condition(message, true))
     }
