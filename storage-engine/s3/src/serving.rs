@@ -169,10 +169,15 @@ pub(crate) async fn check_listing(objects: &Objects, bucket: &str) -> S3Result<(
     if may_lack(objects, bucket) { Err(site_behind_error()) } else { Ok(()) }
 }
 
+/// Whether an operation that names no key depends on the objects of its bucket.
+pub(crate) fn depends_on_objects(operation: &str) -> bool {
+    matches!(operation, "ListObjects" | "ListObjectsV2" | "ListObjectVersions" | "DeleteBucket")
+}
+
 /// Returns the error that replaces a 404 with this code, if the site knows that it may be untrue.
-pub(crate) fn doubt_absence(objects: &Objects, bucket: &str, names_key: bool, code: &str) -> Option<S3Error> {
+pub(crate) fn doubt_absence(objects: &Objects, bucket: &str, is_about_objects: bool, code: &str) -> Option<S3Error> {
     // A request for the bucket itself keeps its 404, because the resync may wait for someone to create that bucket.
-    if code == "NoSuchBucket" && names_key && objects.reader.may_lack(bucket) {
+    if code == "NoSuchBucket" && is_about_objects && objects.reader.may_lack(bucket) {
         return Some(crate::error::from_object(Error::Incomplete, false));
     }
 

@@ -268,7 +268,8 @@ impl RequestGate {
         let document = response.body().bytes()?;
         let code = error_code(std::str::from_utf8(&document).ok()?);
         let names_key = path.trim_start_matches('/').split_once('/').is_some_and(|(_, key)| !key.is_empty());
-        serving::doubt_absence(&self.objects, &bucket_of(path), names_key, code)
+        let is_about_objects = names_key || labels.name.get().is_some_and(|name| serving::depends_on_objects(name));
+        serving::doubt_absence(&self.objects, &bucket_of(path), is_about_objects, code)
     }
 
     async fn answer_admin(&self, parts: Parts, body: Body, labels: &RequestLabels) -> Result<HttpResponse, HttpError> {
