@@ -87,10 +87,10 @@ def moved_by_balancer(deployment: Deployment, operator: Operator) -> None:
 
 
 def _attract_role(deployment: Deployment, site: Site) -> bool:
-    """Takes a lock at the site, and returns whether no other one decides."""
+    """Takes a lock at the site, and returns whether it has started to decide. A cut would stop a handover halfway."""
     expect(deployment.contenders[site].acquire(), f"{site} grants no lock")
     reports = [it for it in site.report("status").get("guarantees", []) if it["bucket"] == APPLICATIONS]
-    return all(it["deciding_site"] == site.name for it in reports)
+    return all(it["deciding_site"] == site.name and it["conditional_writes"]["works"] for it in reports)
 
 
 def _has_written(site: Site, key: str) -> bool:

@@ -54,7 +54,7 @@ def replaced(deployment: Deployment, operator: Operator) -> None:
     # An empty site cannot know that it replaces one until a peer calls it.
     with deployment.writers.paused(), deployment.readers.paused():
         site.replace()
-        operator.wait(f"the empty {site} stops asking for clients", lambda: not asks_for_clients(site, "read"), 0.5)
+        operator.wait(f"the empty {site} stops asking for clients", partial(_awaits_source, site), interval=0.5)
     checks.watch(deployment, [deployment.reader(site)])
 
     _join_again(deployment, site)
@@ -127,6 +127,13 @@ def _lose(deployment: Deployment, *sites: Site) -> None:
         checks.drain(deployment)
         for site in sites:
             site.kill()
+
+
+def _awaits_source(site: Site) -> bool:
+    """The health URLs alone prove nothing, because they also fail for a moment after any start."""
+    answer = site.ask("status")
+    expect("failover confirm" in answer.text, str(answer))
+    return not asks_for_clients(site, "read")
 
 
 def _await_answers(operator: Operator, library: Library, reader: Reader, site: Site) -> None:
