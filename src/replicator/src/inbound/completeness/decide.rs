@@ -140,7 +140,9 @@ pub(super) fn describe(gap: &Gap, peer: &str) -> String {
     let what = match gap.cause {
         Cause::Lost if peer.is_empty() => format!("the resync has not ended; to serve what has arrived, {confirm}"),
         Cause::Lost => format!("the resync cannot end until {peer} returns; {remove}"),
-        Cause::NoSource => format!("this site replaces a lost one; join a site that has the data, or else {confirm}"),
+        Cause::NoSource => format!(
+            "this site replaces a lost one; to get its data back, join a site that has it, or if there is none, {confirm}"
+        ),
         Cause::Restore => format!(
             "this site has not got back everything from its copy at {peer}; run `isthmus peer restore {peer}`, or if that \
              copy is gone, or to serve what has arrived, {confirm}"
@@ -155,8 +157,8 @@ pub(super) fn describe(gap: &Gap, peer: &str) -> String {
              or blocked; if that site is lost, or to serve what has arrived, {confirm}"
         ),
         Cause::Called => format!(
-            "this site is empty, and another site calls it as one that it knew; join that site, or if this one is new, \
-             {confirm}"
+            "this site is empty, and another site calls it as one that it knew; to get its data back, join that site, or if \
+             this one is new, {confirm}"
         ),
         Cause::Unchecked => "this site started on empty drives, and has not been checked for data loss".to_owned(),
     };
