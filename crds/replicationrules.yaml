@@ -104,19 +104,26 @@ spec:
                   rule: "!self.contains('..')"
               conditionalWrites:
                 description: |-
-                  Makes one site decide the conditional writes (If-Match, If-None-Match) under the rule's prefix, so that they are
-                  exclusive across sites. Every site needs it with the same prefix and decidingSite. Requires mode ActiveActive.
-                  Default: each site decides for itself.
+                  Changes which site decides the conditional writes (If-Match, If-None-Match) under the rule's prefix.
+                  Default: if a destination may write the bucket too, one site is chosen automatically and decides for all.
                 properties:
                   decidingSite:
-                    description: >-
-                      The siteID of this site or of a peer that the prefix is replicated to. Changing
-                      it at all sites hands the role over without loss.
+                    description: |-
+                      The siteID of this site or of a peer that the prefix is replicated to. Changing it at all sites hands the role over without loss.
+                      Every site needs it with the same prefix. Requires mode ActiveActive. Default: the active site, or else the site whose clients
+                      use conditional writes.
                     maxLength: 63
                     minLength: 1
                     type: string
-                required:
-                - decidingSite
+                  exclusive:
+                    description: |-
+                      With WithinSite, this site decides for itself. Its conditional writes then never need another site, and two sites can grant
+                      the same lock. Default: AcrossSites.
+                    enum:
+                    - AcrossSites
+                    - WithinSite
+                    - null
+                    type: string
                 type: object
               destinations:
                 description: "The peers to replicate to. Required unless source is set. Default: none."

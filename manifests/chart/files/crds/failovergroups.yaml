@@ -76,8 +76,9 @@ spec:
                 type: object
               confirmStart:
                 description: |-
-                  Makes the site wait after each start until all members or `isthmus failover confirm` have confirmed its role. Otherwise it
-                  waits for 4 s, and can become active although a forced failover has replaced it. Default: Disabled.
+                  Makes the site wait after each start until all members or `isthmus failover confirm` have confirmed its role. Disabled
+                  applies only while all sites are active: the site then waits for 4 s, and can accept writes although a forced failover has
+                  replaced it. Default: Enabled.
                 enum:
                 - Enabled
                 - Disabled
@@ -93,7 +94,9 @@ spec:
                 - null
                 type: string
               peers:
-                description: "The Peers of all other members, each as `{name: ams}` or as a plain name."
+                description: |-
+                  The Peers of all other members, each as `{name: ams}` or as a plain name. A site that joins the site replication
+                  without a FailoverGroup of its own becomes a member too.
                 items:
                   maxLength: 253
                   minLength: 1
@@ -198,9 +201,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               lateWrites:
-                description: >-
-                  The number of keys whose late writes after a forced failover have been neither
-                  accepted nor dismissed.
+                description: The number of keys whose late writes have been neither accepted nor dismissed.
                 format: int64
                 type: integer
               observedGeneration:

@@ -218,6 +218,21 @@ spec:
                         pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                         type: string
                     type: object
+                  conditionalWrites:
+                    description: |-
+                      Changes where the conditional writes (If-Match, If-None-Match) of two-way buckets are decided. Default: one site is chosen
+                      automatically for each bucket and decides for all.
+                    properties:
+                      exclusive:
+                        description: |-
+                          With WithinSite, this site decides for itself. Its conditional writes then never need another site, and two sites can grant
+                          the same lock. Default: AcrossSites.
+                        enum:
+                        - AcrossSites
+                        - WithinSite
+                        - null
+                        type: string
+                    type: object
                   holdRecoverableDeletes:
                     description: No effect; remove it.
                     type: boolean
