@@ -209,12 +209,15 @@ impl GroupReport {
     fn explain(&mut self, own: &Group, now: u64) {
         if let Some(active) = own.term.active.as_ref().filter(|_| own.consent.peers.is_empty()) {
             // A standby can no longer ask the active site for a switch.
-            let lost = if *active == own.site { String::new() } else { format!(" --lost {active}") };
-            let group = if self.group == DEFAULT_GROUP { String::new() } else { format!(" --group {}", self.group) };
-            self.problems.push(format!(
-                "the role stays although its FailoverGroup or its peers are gone; run `isthmus failover \
-                 active-active{lost}{group}`"
-            ));
+            let mut command = String::from("isthmus failover active-active");
+            if *active != own.site {
+                command += &format!(" --lost {active}");
+            }
+            if self.group != DEFAULT_GROUP {
+                command += &format!(" --group {}", self.group);
+            }
+            self.problems
+                .push(format!("the role stays although its FailoverGroup or its peers are gone; run `{command}`"));
         }
         for OutageReport { site, missing_since, returned_at, has_lost_data, .. } in &self.outages {
             let since = missing_since.map_or("an unknown time".into(), utc);
