@@ -101,7 +101,11 @@ fn place<'a>(before: &'a str, after: &'a str) -> Place<'a> {
     let words = Vec::from_iter(clause.split(' '));
     let introduces = |word: &str| word.ends_with(',') || ["run", "Run", "this", "command"].contains(&word);
     let last_words = (words.len().saturating_sub(LEAD_WORDS_MAX)..words.len()).rev();
-    let mut candidates = last_words.filter(|at| *at == 0 || introduces(words[at - 1]));
+    let near = last_words.filter(|at| *at == 0 || introduces(words[at - 1]));
+
+    // In "at ams, empty and remove it, or run isthmus ...", the site applies to the whole clause.
+    let opens_with_site = matches!(words[..], ["at" | "At", site, ..] if site.ends_with(','));
+    let mut candidates = near.chain(opens_with_site.then_some(0));
     candidates.find_map(|at| named(words[at], words.get(at + 1).copied())).unwrap_or(Place::Here)
 }
 
@@ -143,6 +147,7 @@ mod tests {
         check("once, at each site: isthmus failover allow --confirm-start");
         check("drills are not allowed; at the remote site, run: isthmus peer allow fra drills");
         check("run isthmus status at ams");
+        check("ams has kept its copy; at ams, empty and remove it, or run `isthmus bucket resolve photos --keep%`");
     }
 
     #[test]
