@@ -145,7 +145,7 @@ pub(super) fn confirmable(name: &str, own: &Group, local: &Local, is_resyncing: 
             "lacks writes of {awaited}, so listings and reads of missing keys get 503; to serve without those writes"
         )
     } else if is_resyncing && local.accepted_loss != Some(own.loss) {
-        "is resyncing, so listings get 503; to allow incomplete ones".to_owned()
+        "is resyncing, so listings get 503; wait for that to end, or to allow incomplete ones".to_owned()
     } else {
         return None;
     };
