@@ -97,6 +97,43 @@ async fn the_replacement_of_a_destroyed_site_calls_no_key_missing_before_or_whil
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
+async fn a_bucket_that_a_client_filled_at_a_replacement_is_incomplete_until_it_has_merged() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path();
+    let (lost, _ams) = tokio::join!(start(root, "fra", ""), start(root, "ams", ""));
+    join(root).await;
+    drop(lost);
+    fs::remove_dir_all(root.join("fra")).unwrap();
+
+    let fra = start(root, "fra", "--new-store").await;
+    fra.until_degraded("join a site that has the data").await;
+    fra.s3.create_bucket().bucket("photos").send().await.unwrap();
+    fra.s3.put_object().bucket("photos").key("early").body(vec![1].into()).send().await.unwrap();
+    said(root, "peer remove fra -s ams", 1);
+    let invitation = said(root, "peer invite fra --all -s ams", 0);
+    said(root, last_command(&invitation), 1);
+    fra.until_degraded("a conflict has kept bucket photos").await;
+    fra.until_status("the resync has ended", |report| report.refill.is_none()).await;
+    until("other buckets get answers", async || status_of_get(&fra.s3, "unknown", "cat").await == Some(404)).await;
+
+    assert_eq!(status_of_get(&fra.s3, "photos", "cat").await, Some(503));
+    let once = without_retries(&fra.s3, TimeoutConfig::builder());
+    let listing = once.list_objects_v2().bucket("photos").send().await.expect_err("the listing would lack a key");
+    let creation =
+        once.put_object().bucket("photos").key("cat").if_none_match("*").send().await.expect_err("it exists");
+    let deletion = once.delete_bucket().bucket("photos").send().await.expect_err("the bucket is not empty");
+    let responses = [listing.raw_response(), creation.raw_response(), deletion.raw_response()];
+    assert_eq!(responses.map(|it| it.unwrap().status().as_u16()), [503; 3]);
+
+    let reader = first_final_status(&fra, "photos");
+    said(root, "bucket resolve photos --merge-with ams -s fra", 0);
+    assert_eq!(reader.await.unwrap(), 200);
+    until("an absent key is missing", async || status_of_get(&fra.s3, "photos", "dog").await == Some(404)).await;
+    assert_eq!(fra.keys("photos").await, ["cat", "early"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_replacement_without_a_source_answers_once_an_operator_confirms_it() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path();

@@ -16,6 +16,10 @@ pub(super) struct Evidence {
     pub answered: BTreeSet<String>,
     /// The members that may send buckets here, each with those of which a first copy is due, if it has said so.
     pub senders: BTreeMap<String, Option<BTreeSet<String>>>,
+    /// Each of those members with each bucket that is in conflict with it.
+    pub conflicts: Vec<(String, String)>,
+    /// The gaps of conflicts whose bucket has got the member's data, or is no longer to get it.
+    pub resolved: BTreeSet<Gap>,
     /// Until when this site has the writes of each peer.
     pub received_until: BTreeMap<String, u64>,
     /// The other members that the peers list, each with whether it is down. It is `None` while no peer has sent its list.
@@ -53,6 +57,7 @@ pub(super) fn decide(saved: &Gaps, evidence: &Evidence) -> Gaps {
 
     let may_replace_a_site = next.is_new || evidence.loss.is_some();
     next.open.extend(named(saved, may_replace_a_site, evidence));
+    next.open.extend(conflicts(saved, evidence));
 
     // From here on, a peer that is added and does not answer is only a peer that is down.
     let replicates = evidence.peers.values().any(|buckets| !buckets.is_empty());
@@ -83,7 +88,8 @@ fn unheard(saved: &Gaps, settled: &BTreeSet<String>, evidence: &Evidence) -> Vec
 fn first_copies(saved: &Gaps, evidence: &Evidence) -> Vec<Gap> {
     let mut gaps = Vec::new();
     for (site, due) in &evidence.senders {
-        let open = saved.open.iter().find(|gap| gap.cause == Cause::FirstCopy && gap.source == *site);
+        let mut of_joining = saved.open.iter().filter(|gap| gap.cause == Cause::FirstCopy && !is_of_conflict(gap));
+        let open = of_joining.find(|gap| gap.source == *site);
 
         // A resync has a gap of its own.
         let may_open = !saved.announced.contains(site) && evidence.loss.is_none();
@@ -96,6 +102,26 @@ fn first_copies(saved: &Gaps, evidence: &Evidence) -> Vec<Gap> {
         if !buckets.is_empty() {
             gaps.push(Gap { buckets, ..Gap::of_site(Cause::FirstCopy, site, 0) });
         }
+    }
+    gaps
+}
+
+/// Whether a gap stands for one bucket that a conflict has kept out of a resync. No other first copy has the time of a loss.
+pub(super) fn is_of_conflict(gap: &Gap) -> bool {
+    gap.cause == Cause::FirstCopy && gap.since > 0
+}
+
+/// Returns a gap for each bucket that is in conflict during a resync. No link fills such a bucket, so its gap outlasts the
+/// resync, which lets the other buckets serve their clients.
+fn conflicts(saved: &Gaps, evidence: &Evidence) -> Vec<Gap> {
+    let is_awaited = |gap: &&Gap| {
+        is_of_conflict(gap) && evidence.senders.contains_key(&gap.source) && !evidence.resolved.contains(*gap)
+    };
+    let mut gaps = Vec::from_iter(saved.open.iter().filter(is_awaited).cloned());
+
+    let Some(loss) = evidence.loss.filter(|loss| *loss > saved.accepted_until) else { return gaps };
+    for (site, bucket) in &evidence.conflicts {
+        gaps.push(Gap { buckets: BTreeSet::from([bucket.clone()]), ..Gap::of_site(Cause::FirstCopy, site, loss) });
     }
     gaps
 }
@@ -138,8 +164,10 @@ pub(super) fn describe(gap: &Gap, peer: &str) -> String {
     let confirm = "run `isthmus failover confirm`";
     let remove = format!("if that site is permanently lost, run `isthmus peer remove {peer}`");
     let what = match gap.cause {
-        Cause::Lost if peer.is_empty() => format!("the resync has not ended; to serve what has arrived, {confirm}"),
-        Cause::Lost => format!("the resync cannot end until {peer} returns; {remove}"),
+        Cause::Lost if peer.is_empty() => {
+            format!("the resync has not ended; wait for it, or if clients cannot wait, {confirm}")
+        }
+        Cause::Lost => format!("the resync cannot end until {peer} returns, so start it if you can; {remove}"),
         Cause::NoSource => format!(
             "this site replaces a lost one; to get its data back, join a site that has it, or if there is none, {confirm}"
         ),
@@ -152,6 +180,14 @@ pub(super) fn describe(gap: &Gap, peer: &str) -> String {
              or is lost, {confirm}"
         ),
         Cause::Named => format!("the writes of the member {peer} have not arrived; if that site is lost, {confirm}"),
+        Cause::FirstCopy if is_of_conflict(gap) => {
+            let bucket = gap.buckets.first().map_or("", String::as_str);
+            format!(
+                "this site has lost data, and a conflict has kept bucket {bucket} from getting it back from {peer}; \
+                 resolve that, usually with `isthmus bucket resolve {bucket} --merge-with {peer}`, and wait for the \
+                 objects; to serve the bucket without them, {confirm}"
+            )
+        }
         Cause::FirstCopy => format!(
             "the first copy of the buckets of {peer} has not arrived; `isthmus status` there shows whether it is suspended \
              or blocked; if that site is lost, or to serve what has arrived, {confirm}"
@@ -250,6 +286,28 @@ mod tests {
 
         let received_until = BTreeMap::from([("waw".to_owned(), 100)]);
         assert!(decide(&waiting, &Evidence { received_until, ..group }).open.is_empty());
+    }
+
+    #[test]
+    fn a_bucket_in_conflict_stays_incomplete_after_the_resync() {
+        let ended = Evidence {
+            senders: BTreeMap::from([("ams".to_owned(), None)]),
+            conflicts: vec![("ams".to_owned(), "photos".to_owned())],
+            ..answered(with_peer(&["*"]))
+        };
+        assert!(decide(&Gaps::default(), &ended).open.is_empty(), "nothing was lost");
+
+        let resyncing = Evidence { loss: Some(5), recoveries: vec![Gap::of_site(Cause::Lost, "", 5)], ..ended.clone() };
+        let during = decide(&Gaps::default(), &resyncing);
+        assert!(decide(&confirm(&during), &resyncing).open.is_empty());
+
+        let after = decide(&during, &ended);
+        assert_eq!(["photos", "logs"].map(|bucket| after.open.iter().any(|gap| gap.covers(bucket))), [true, false]);
+        assert!(decide(&confirm(&after), &ended).open.is_empty());
+
+        let merged = Evidence { conflicts: Vec::new(), ..ended };
+        assert_eq!(decide(&after, &merged), after, "the objects have not arrived");
+        assert!(decide(&after, &Evidence { resolved: after.open.clone(), ..merged }).open.is_empty());
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! Collects what the replicator's services know about the site's sources.
-use super::decide::Evidence;
+use super::decide::{Evidence, is_of_conflict};
 use crate::inbound::pull::{Resync, Site};
 use crate::monitoring::received::Receipts;
 use isthmus_backend::{Error, ProvisionRequest};
@@ -7,7 +7,8 @@ use isthmus_drill::is_canary;
 use isthmus_rule::Resources;
 use isthmus_rule::site_replication::{self, Member};
 use std::collections::{BTreeMap, BTreeSet};
-use storage_object::gaps::{Cause, Gaps};
+use storage_core::shared_buckets::BucketState;
+use storage_object::gaps::{Cause, Gap, Gaps};
 
 /// A site with more buckets counts as in use, so that they are not all listed every second.
 const EMPTY_BUCKETS_MAX: usize = 64;
@@ -41,6 +42,7 @@ pub(super) async fn collect(
 
     let named = saved.open.iter().filter(|gap| gap.cause == Cause::Named);
     let received_until = named.filter_map(|gap| Some((gap.source.clone(), received.until(&gap.source, |_| true)?)));
+    let resolved = saved.open.iter().filter(|gap| is_of_conflict(gap) && is_resolved(site, resync, received, gap));
     Ok(Evidence {
         now: site.comparer.clock.now_millis(),
         loss: refill.open_loss(),
@@ -48,12 +50,49 @@ pub(super) async fn collect(
         peers,
         answered,
         senders,
+        conflicts: if may_wait { conflicts(site) } else { Vec::new() },
+        resolved: resolved.cloned().collect(),
         received_until: received_until.collect(),
         listed: site.members.listed_by_peers.borrow().clone(),
         expects_list: members.iter().any(|member| member.introductions),
         is_in_use,
         is_called: refill.was_called(),
     })
+}
+
+/// Returns the site ID of each member that may send buckets here, with each bucket that is in conflict with it. A team's
+/// conflict does not count, because it must not fail the site's health checks.
+fn conflicts(site: &Site) -> Vec<(String, String)> {
+    let of_members = site.members.select(|member, known| {
+        let all = known.buckets.as_ref()?.buckets.iter();
+        let in_conflict = all.filter(|(_, status)| status.state == BucketState::Conflict && !status.is_of_class);
+        member.receives.then(|| Vec::from_iter(in_conflict.map(|(bucket, _)| (member.site_id.clone(), bucket.clone()))))
+    });
+    of_members.concat()
+}
+
+/// Whether the bucket of a conflict's gap has all that the member holds, or is no longer to get it.
+fn is_resolved(site: &Site, resync: &Resync, received: &Receipts, gap: &Gap) -> bool {
+    let mut lists = site.members.select(|member, known| {
+        let list = known.buckets.as_ref()?;
+        (member.site_id == gap.source && list.is_known).then(|| (member.peer.clone(), list.clone()))
+    });
+    let (Some((peer, list)), Some(bucket)) = (lists.pop(), gap.buckets.first()) else { return false };
+    if site.members.unheard().contains(&peer) {
+        return false;
+    }
+
+    let Some(status) = list.buckets.get(bucket) else { return true };
+    match status.state {
+        BucketState::Conflict | BucketState::Pending | BucketState::Blocked => false,
+        BucketState::Declined | BucketState::Skipped => true,
+        BucketState::InSync => {
+            // The member's link sends what other sites wrote, and this site fetches what it wrote itself.
+            let is_received = status.binding.as_ref().is_some_and(|binding| binding.receives);
+            let has_sent_all = received.until(&gap.source, |it| gap.covers(it)).is_some_and(|until| until >= gap.since);
+            !is_received || has_sent_all && resync.has_fetched(&peer, bucket)
+        }
+    }
 }
 
 /// Returns the site ID of each peer, with the local buckets that it may hold.

@@ -106,6 +106,12 @@ impl Resync {
         gaps
     }
 
+    /// Whether this site has fetched its own versions of a shared bucket from a peer since its last data loss.
+    pub fn has_fetched(&self, peer: &str, bucket: &str) -> bool {
+        let loss = self.refill.last_loss().load(Ordering::Relaxed).max(NO_LOSS);
+        !self.due(loss, false).iter().any(|it| it.source.peer == peer && it.source.bucket == bucket)
+    }
+
     /// Continues the restores from external targets that an earlier process began, if their gaps are among the `open` ones.
     pub fn resume_restores(&self, open: &BTreeSet<Gap>) {
         let site = &self.fetcher.site;
