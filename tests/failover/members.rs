@@ -111,6 +111,8 @@ async fn replication_to_a_standby_cannot_be_stopped_unnoticed() {
         assert_contains(&refusal, &["ams is a standby of fra", "isthmus failover active-active"]);
         site.run_failing(&format!("peer remove {peer}")).await;
         assert_contains(&site.run_failing("replicate --all --exclude * --no-wait").await, &["ams is a standby of fra"]);
+        let refusal = site.run_failing(&format!("replicate --all --exclude {BUCKET} --no-wait")).await;
+        assert_contains(&refusal, &["ams is a standby of fra", "isthmus failover active-active"]);
     }
     fra.put(BUCKET, "second").await;
     ams.until_has(BUCKET, "second").await;

@@ -194,6 +194,7 @@ async fn one_command_excludes_a_bucket_which_keeps_its_window_and_delays_no_swit
     assert!(!root.join("fra/site/rules").read_dir().unwrap().any(|it| format!("{it:?}").contains("excluded")));
 
     // With a peer, the option replaces the resource's list, and the window follows that.
+    said(root, "failover active-active --site fra", 0);
     let replaced = output(root, "replicate --all --with ams --exclude scratch --no-wait --site fra");
     assert_contains(&replaced, &["WARNING  The recovery window ends for scratch"]);
     said(root, suggested(&replaced, "replicate scratch"), 0);

@@ -199,8 +199,9 @@ async fn the_fence_of_a_bucket_that_is_no_longer_replicated_is_removed_before_th
     ams.run("failover switch ams", 0).await;
 
     // After this restart, only the journal knows of the bucket and its statement.
+    assert_contains(&ams.run_failing("replicate --all --exclude photos --no-wait").await, &["fra is a standby of ams"]);
     for site in [fra, ams] {
-        site.try_run("replicate --all --exclude photos --no-wait").await;
+        site.edit("rules/sitereplication-sites.yaml", "  siteRef:", "  buckets: {exclude: [photos]}\n  siteRef:");
     }
     fra.until_status("the bucket is left out", |site| site.scans.is_empty()).await;
     fra.kill().await;

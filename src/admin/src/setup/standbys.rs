@@ -6,7 +6,7 @@ use isthmus_drill::is_canary;
 use isthmus_report::failover::DEFAULT_GROUP;
 use isthmus_rule::PeerDoc;
 use isthmus_rule::resource::site_replication::PeerDirection;
-use isthmus_rule::site_replication::{SiteGroup, members};
+use isthmus_rule::site_replication::{SiteGroup, is_generated, members};
 use storage_object::site_roles::{Group, Patterns, Request};
 
 /// A failover group that has a single active site.
@@ -95,7 +95,7 @@ pub(super) async fn check_stop(local: &LocalSite, peers: &[String]) -> Result<()
     Ok(())
 }
 
-/// Checks that every standby still gets some of its group's buckets once the site has the `planned` resources.
+/// Checks that every standby still gets its group's replicated buckets once the site has the `planned` resources.
 pub(super) async fn check_selection(local: &LocalSite, planned: &[SiteGroup]) -> Result<(), Error> {
     let current = local.rules.borrow().site_groups(&local.site);
     let is_kept = |old: &SiteGroup| {
@@ -107,12 +107,25 @@ pub(super) async fn check_selection(local: &LocalSite, planned: &[SiteGroup]) ->
 
     let groups = groups_with_roles(local).await?;
     let sharing = members(&local.rules.borrow(), &local.site);
+    let links = (local.report)().links;
     for member in sharing {
         let (site, peer) = (&member.site_id, &member.peer);
         let is_cut_off =
             |it: &&Roles| it.is_fed_between(site) && it.is_fed_by(&current, peer) && !it.is_fed_by(planned, peer);
         if let Some(roles) = groups.iter().find(is_cut_off) {
             return Err(roles.refusal(site, is_up(local, site)));
+        }
+
+        // A bucket that is in conflict has no link, and a written rule outlasts the exclusion.
+        let shared = links.iter().filter(|link| link.peer == *peer && is_generated(&link.rule));
+        for bucket in shared.map(|link| &link.bucket) {
+            let selects = |resources: &[SiteGroup]| resources.iter().any(|it| it.has(peer) && it.selects(bucket));
+            let is_left_out = selects(&current) && !selects(planned);
+            let fences = |it: &&Roles| it.is_fed_between(site) && it.own.buckets().contains(bucket);
+            let Some(roles) = groups.iter().find(fences) else { continue };
+            if is_left_out && !is_deleted(local, bucket).await {
+                return Err(roles.refusal(site, is_up(local, site)));
+            }
         }
     }
     Ok(())
