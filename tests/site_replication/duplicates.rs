@@ -1,6 +1,8 @@
 //! Tests a copy of a site's directory that is started while the site runs.
+use crate::failover::traffic::until_health;
 use crate::harness::Site;
 use crate::harness::mesh::{ACCESS_KEY, SECRET_KEY, Sites};
+use crate::harness::pair::assert_contains;
 use crate::harness::{Process, free_ports, local, rewrite};
 
 const BUCKET: &str = "orders";
@@ -36,6 +38,12 @@ async fn a_started_copy_is_reported_and_changes_nothing_at_the_peer() {
     copy.start().await;
     ams.until_exits("status", 1, "two processes connect with the identity of site fra").await;
     fra.until_exits("status", 1, "a second process connects to ams with the identity of this site").await;
+    let status = copy.until_exits("status", 1, "this process is a second instance").await;
+    assert!(!status.contains("take-over"), "{status}");
+    for check in ["read", "write"] {
+        until_health(&copy, check, "CatchingUp").await;
+    }
+    assert_contains(&copy.run_failing("failover take-over ams --force").await, &["a second instance"]);
     copy.put(BUCKET, "trial").await;
     copy.s3.delete_object().bucket(BUCKET).key("backed-up").send().await.unwrap();
     fra.put(BUCKET, "meanwhile").await;

@@ -58,10 +58,15 @@ impl Instance {
         Instance { process, run: Mutex::default(), is_duplicate: AtomicBool::new(false) }
     }
 
+    /// Whether a peer has refused this process as a duplicate, and none has admitted it since.
+    pub fn is_duplicate(&self) -> bool {
+        self.is_duplicate.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn to_features(&self) -> Vec<String> {
         let mut features = vec![format!("{PROCESS}{}", self.process)];
         features.extend(self.run.lock().map(|run| format!("{RUN}{run}")));
-        features.extend(self.is_duplicate.load(Ordering::Relaxed).then(|| KNOWN_DUPLICATE.to_owned()));
+        features.extend(self.is_duplicate().then(|| KNOWN_DUPLICATE.to_owned()));
         features
     }
 

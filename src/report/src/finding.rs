@@ -12,6 +12,7 @@ macro_rules! codes {
 }
 
 codes! {
+    DuplicateSite: "sites with two running instances", "isthmus status";
     JournalUnavailable: "journals that cannot be used", "isthmus status";
     StoreUnreachable: "unreachable stores", "isthmus status";
     DataLost: "stores resyncing after data loss", "isthmus status";
@@ -40,7 +41,6 @@ codes! {
     ClockDoubted: "implausible clocks at this site", "isthmus status";
     ClockOff: "peers whose clock differs from this site's", "isthmus status -o wide";
     Crashed: "processes that have crashed within the last hour", "isthmus status";
-    DuplicateSite: "sites with two running instances", "isthmus status";
     FailoverProblem: "problems of failover groups", "isthmus failover status";
     NotRelayed: "buckets of which a peer will never get a third site's versions", "isthmus status";
     MayBeIncomplete: "sources whose data this site may lack", "isthmus status";

@@ -75,6 +75,13 @@ impl OptionState {
         Self::new(false, "Suspended", "conditional writes get 503: the link to the deciding site is suspended".into())
     }
 
+    /// The state of conditional writes in a process that the peers refuse as a second instance of its site.
+    pub fn duplicate() -> Self {
+        let message =
+            "conditional writes cannot be decided by a second instance of the site; send them to the original";
+        Self::new(false, "DuplicateSite", message.into())
+    }
+
     /// The state of conditional writes while the deciding site `site` cannot be reached.
     pub fn unreachable(site: &str) -> Self {
         let remedy = takeover_from(site);

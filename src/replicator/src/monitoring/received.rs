@@ -255,7 +255,13 @@ impl Receipts {
                 format!("a second process connects to {} with the identity of this site; {remedy}", contact.peer);
             Condition::new(&format!("Site/{}", self.sender.status.site), Code::DuplicateSite, message)
         });
-        of_peers.chain(of_this_site).collect()
+
+        let of_this_process = self.instance.is_duplicate().then(|| {
+            let message = "this process is a second instance of the site, so its peers refuse it; if it was started from a \
+                           copy or a backup, stop it";
+            Condition::new(&format!("Site/{}", self.sender.status.site), Code::DuplicateSite, message.into())
+        });
+        of_this_process.into_iter().chain(of_peers).chain(of_this_site).collect()
     }
 
     /// Runs until the future is dropped.
@@ -299,7 +305,8 @@ impl Receipts {
             }
             let (sources, is_awaiting) = self.sources().await;
             let stays = self.is_current.load(Ordering::Relaxed) && !catch_up::gives_up_clients(&sources);
-            let is_current = stays || !(is_awaiting || catch_up::keeps_waiting(&sources, false));
+            let has_caught_up = stays || !(is_awaiting || catch_up::keeps_waiting(&sources, false));
+            let is_current = has_caught_up && !self.instance.is_duplicate();
             self.is_current.store(is_current, Ordering::Relaxed);
             // Outside a failover group, nothing says that a balancer sends clients here.
             let serves = is_current && !self.is_sick() && store.is_active_member().await?;
@@ -335,6 +342,8 @@ impl Receipts {
         let mut verdict = found;
         verdict.freshness = match found.freshness {
             _ if self.sender.refill.refuses_clients() => Freshness::Resyncing,
+            // The peers' writes go to the original, so a copy falls behind for as long as it runs.
+            _ if self.instance.is_duplicate() => Freshness::CatchingUp,
             Freshness::Current if !catch_up::gives_up_clients(&sources) => Freshness::Current,
             _ if is_awaiting || catch_up::keeps_waiting(&sources, is_patient) => Freshness::CatchingUp,
             _ => Freshness::Current,

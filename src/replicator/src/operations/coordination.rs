@@ -203,6 +203,7 @@ impl Coordination {
         let to_decider =
             role.term.as_ref().and_then(|term| links.iter().find(|it| it.view.peer.site_id() == term.site));
         match to_decider {
+            _ if self.connections.instance.is_duplicate() => OptionState::duplicate(),
             Some(link) if link.view.settings().suspend => OptionState::suspended(),
             Some(link) if self.connection(link).is_none() => OptionState::unreachable(&link.view.peer.site_id()),
             _ => OptionState::of_role(role),

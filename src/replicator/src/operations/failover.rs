@@ -178,6 +178,7 @@ impl Failover {
     /// Activates this site, or with `is_shared` every site, without the `lost` ones. Exactly those must be unreachable,
     /// but one that can store nothing may be named too. So may one without roles, if every site becomes active.
     pub async fn force(&self, name: &str, lost: &BTreeSet<String>, is_shared: bool) -> Result<GroupReport, AdminError> {
+        self.coordination.check_not_duplicate()?;
         let lost = BTreeSet::from_iter(lost.iter().map(|site| self.groups.site_id(site)));
         let members = self.groups.current(name).await?.consent.peers;
         let asking = Vec::from_iter(members.iter().map(|site| self.peers.exchange(name, site, Ask::Nothing)));

@@ -53,6 +53,18 @@ impl Coordination {
         report.deciding_site.filter(|_| report.conditional_writes.is_some_and(|state| state.works == Some(true)))
     }
 
+    /// Refuses a command that would let a started copy of the site act in place of the original.
+    pub fn check_not_duplicate(&self) -> Result<(), AdminError> {
+        if !self.connections.instance.is_duplicate() {
+            return Ok(());
+        }
+        Err(AdminError::Conflict(
+            "this process is a second instance of the site, so its peers refuse it; stop it, and run the command at the \
+             original. If the original is lost, restart this process first"
+                .into(),
+        ))
+    }
+
     /// Starts to move the role for each rule that replicates to `peer`, or only for `rule`. The move completes in the
     /// background, and the rules' reports show when the new site decides.
     ///
@@ -65,6 +77,7 @@ impl Coordination {
         rule: Option<&str>,
         how: RoleMove,
     ) -> Result<Vec<MovedRole>, AdminError> {
+        self.check_not_duplicate()?;
         let links = self.option_links.borrow().clone();
         let is_meant = |link: &&OptionLink| {
             // The status names a site by its ID, which can differ from the name of its Peer.
