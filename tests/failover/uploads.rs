@@ -147,12 +147,27 @@ async fn an_upload_that_began_before_a_switch_completes_at_the_new_active_site()
     let (sites, upload) = shared(&[OneProcess; 2]).await;
     let [fra, ams] = sites.first();
     let delayed = Upload::begin(fra, "delayed").await;
+    let free = Upload::begin(fra, "free").await;
+    let taken = Upload::begin(fra, "taken").await;
     ams.run("failover allow fra", 0).await;
     sites.switch(fra, "ams").await;
     assert_eq!(status(upload.part(fra).send().await), 503);
-    assert_eq!(status(upload.fill(ams).await.if_none_match("*").send().await), 409);
     upload.fill(ams).await.send().await.unwrap();
     assert!(ams.has(BUCKET, "early").await);
+
+    // A condition is evaluated on what the active site has written. A client repeats a request after 503.
+    ams.put(BUCKET, taken.key).await;
+    for (conditional, expected) in [(free, 200), (taken, 412)] {
+        let request = conditional.fill(ams).await.if_none_match("*");
+        let answer = wait::eventually(async || {
+            let answer = status(request.clone().send().await);
+            ensure!(answer != 503, "no site decides yet");
+            Ok(answer)
+        })
+        .await;
+        assert_eq!(answer, expected, "{}", conditional.key);
+    }
+    assert!(ams.has(BUCKET, "free").await);
 
     // The response starts after 5 s, but does not end while only the standby has the object.
     fra.run("rule suspend site:media:ams", 0).await;

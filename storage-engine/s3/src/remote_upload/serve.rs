@@ -94,8 +94,9 @@ fn check_writable(handler: &S3Handler, bucket: &str) -> S3Result<()> {
 async fn check_decidable(handler: &S3Handler, bucket: &str, key: &str, upload: &str) -> S3Result<()> {
     let destinations = handler.objects.feed.destinations(bucket).await.map_err(|e| handler.unread(e))?;
     let decides = |to: &Destination| {
-        key.starts_with(&to.selection.filter.prefix)
-            && to.guarantees.as_ref().is_some_and(|it| it.deciding_site.is_some())
+        let is_named = to.guarantees.as_ref().is_some_and(|it| it.deciding_site.is_some());
+        let is_automatic = to.writer.as_ref().is_some_and(|it| it.gets_every_write);
+        key.starts_with(&to.selection.filter.prefix) && (is_named || is_automatic)
     };
     if destinations.is_some_and(|all| all.iter().any(decides)) {
         return Ok(());
