@@ -7,7 +7,7 @@ use crate::setup::message::is_site;
 use crate::setup::resources::documents::free_name;
 use crate::setup::resources::stored::{Inventory, StoredResource, merge};
 use isthmus_rule::days::window_days;
-use isthmus_rule::resource::replication_rule::Ordering;
+use isthmus_rule::resource::replication_rule::{Exclusive, Ordering};
 use isthmus_rule::resource::shared::Switch;
 use isthmus_rule::resource::site_replication::{PEERS_MAX, PeerDirection, REMOVED_MAX, SitePeer, SiteReplicationSpec};
 use serde_json::{Value as Json, json};
@@ -172,8 +172,11 @@ pub(super) fn describe(spec: &SiteReplicationSpec, is_external: bool, has_extern
         let order = if *ordering == Ordering::CommitOrder { "commit" } else { "any" };
         format!("This site sends all buckets{matching}{except} in {order} order, unless a bucket or a rule has its own ordering.")
     });
+    let exclusive = spec.template.conditional_writes.as_ref().and_then(|it| it.exclusive);
+    let locks = (exclusive == Some(Exclusive::WithinSite))
+        .then(|| "This site decides its conditional writes alone, so two sites can grant the same lock.".to_owned());
     if peers.is_empty() {
-        let notes = Vec::from_iter(recovery.into_iter().chain(ordering));
+        let notes = Vec::from_iter(recovery.into_iter().chain(ordering).chain(locks));
         let removed =
             "The setting is removed. Replicated buckets have the default window. What was kept expires as planned.";
         return if notes.is_empty() { vec![removed.into()] } else { notes };
@@ -196,6 +199,7 @@ pub(super) fn describe(spec: &SiteReplicationSpec, is_external: bool, has_extern
     let advice = if is_external { "manage them with the store's own tools" } else { "add --accounts" };
     note(&spec.accounts, &shared, &format!("Users and keys are not shared; {advice}."));
     notes.extend(ordering);
+    notes.extend(locks);
     if spec.introduces() {
         notes.push("These peers may introduce further sites, which get the same access.".into());
     }
