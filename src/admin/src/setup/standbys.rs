@@ -117,10 +117,11 @@ pub(super) async fn check_selection(local: &LocalSite, planned: &[SiteGroup]) ->
         }
 
         // A bucket that is in conflict has no link, and a written rule outlasts the exclusion.
-        let shared = links.iter().filter(|link| link.peer == *peer && is_generated(&link.rule));
-        for bucket in shared.map(|link| &link.bucket) {
+        for link in &links {
+            let bucket = link.bucket.as_str();
+            let is_shared = link.peer == *peer && is_generated(&link.rule);
             let selects = |resources: &[SiteGroup]| resources.iter().any(|it| it.has(peer) && it.selects(bucket));
-            let is_left_out = selects(&current) && !selects(planned);
+            let is_left_out = is_shared && selects(&current) && !selects(planned);
             let fences = |it: &&Roles| it.is_fed_between(site) && it.own.buckets().contains(bucket);
             let Some(roles) = groups.iter().find(fences) else { continue };
             if is_left_out && !is_deleted(local, bucket).await {
