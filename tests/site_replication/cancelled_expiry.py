@@ -44,6 +44,12 @@ def readable(site: Site) -> dict[str, set[str]]:
     return {bucket: set(current(site.s3, bucket)) for bucket in BUCKETS}
 
 
+def announced(site: Site) -> set[str]:
+    """Returns the buckets that the site's peer has reported to send."""
+    peers = (site.report("status").get("received") or {}).get("peers", [])
+    return {entry["bucket"] for peer in peers for entry in peer.get("buckets", [])}
+
+
 def write_rules(site: Site, peer: Site) -> None:
     """Replicates the buckets to the peer, and lets the peer write to them."""
     file = site.dir / f"rules/peer-{peer.name}.yaml"
@@ -90,6 +96,7 @@ def cancel_unheard(fra: Site, ams: Site) -> None:
     until("the tags", lambda: b"pending" in ams.s3.call("GET", "/uploads/rewritten?tagging"))
     for site in (fra, ams):
         site.succeeds("rule backlog")
+    until("the report of fra", lambda: announced(ams) >= set(BUCKETS))
 
     ams.stop()
     fra.s3.call("DELETE", "/uploads/confirmed?tagging")

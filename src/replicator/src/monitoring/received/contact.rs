@@ -58,6 +58,8 @@ struct Exchanged {
     buckets: BTreeMap<String, Entry>,
     /// The end of this site's change feed.
     end: Option<Cursor>,
+    /// The peer's time in its first answer that counted this site as a member.
+    joined_at: Option<u64>,
 }
 
 impl Exchanged {
@@ -137,9 +139,13 @@ impl Contact {
         let instance = *receipts.instance.run.lock();
         let process = Some(receipts.instance.process);
         let wants_uncopied = sender.refill.wants_uncopied(&self.site);
-        let request = Request { wants_mark, wants_uncopied, digest: exchanged.digest, mark: None, instance, process };
+        let (digest, joined_at) = (exchanged.digest, exchanged.joined_at);
+        let request = Request { wants_mark, wants_uncopied, joined_at, digest, mark: None, instance, process };
         let response: Response = channel.call(&self.peer, TOPIC, &request, PEER_TIMEOUT).await?;
         self.heard.lock().sees_duplicate = response.sees_duplicate;
+        if joined_at.is_none() && response.uncopied.is_some() {
+            exchanged.joined_at = response.progress.as_ref().map(|progress| progress.flow.now);
+        }
         if wants_uncopied {
             // A peer that sends without naming any bucket has only rules, or has release 0.4.0.
             let uncopied = response.uncopied.clone().or_else(|| response.progress.is_some().then(BTreeSet::new));
@@ -219,7 +225,8 @@ impl Contact {
     }
 }
 
-/// A figure is saved at once if it is the first, if one of its times or states has stopped holding, or if it may be the peer's last.
+/// A figure is saved at once if it is the first, if it has a new bucket, if one of its times or states has stopped holding, or if
+/// it may be the peer's last.
 fn is_worth_saving(saved: &Figure, new: &Figure, has_answered: bool) -> bool {
     let is_due = new.heard_at.abs_diff(saved.heard_at) >= SAVE_MILLIS;
     let is_lowered = |(name, entry): (&String, &Entry)| {
@@ -228,5 +235,8 @@ fn is_worth_saving(saved: &Figure, new: &Figure, has_answered: bool) -> bool {
     };
     let has_fallen = new.until < saved.until || new.table.buckets.iter().any(is_lowered);
     let is_first = saved.until.is_none() && new.until.is_some();
-    new.table != saved.table && (is_first || has_fallen || !has_answered || is_due)
+
+    // After a restart, a bucket's lifecycle scan waits for the peer only if the saved figure names that bucket.
+    let has_new_bucket = new.table.buckets.keys().any(|name| !saved.table.buckets.contains_key(name));
+    new.table != saved.table && (is_first || has_new_bucket || has_fallen || !has_answered || is_due)
 }

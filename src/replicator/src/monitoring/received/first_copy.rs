@@ -9,11 +9,13 @@ use std::collections::BTreeSet;
 const NAMED_MAX: usize = 64;
 
 /// Returns the buckets with versions that the links to a peer have not copied yet, or `None` if that peer is not a member.
+/// Changes after `joined_at` are no part of the first copy.
 pub(super) async fn uncopied(
     store: &dyn Store,
     members: &Members,
     peer: &str,
     progress: Option<&Progress>,
+    joined_at: Option<u64>,
 ) -> Option<BTreeSet<String>> {
     if !members.with(peer, |member, _| member.sends)? {
         return Some(BTreeSet::new());
@@ -21,7 +23,7 @@ pub(super) async fn uncopied(
 
     // Until the sites have compared their buckets, any of them may turn out to be shared.
     let candidates = match progress.filter(|progress| progress.table.listed_at.is_some()) {
-        Some(progress) => Some(progress.uncopied.clone()),
+        Some(progress) => Some(progress.uncopied(joined_at)),
         None => local_buckets(members).await,
     };
     let Some(candidates) = candidates.filter(|all| all.len() <= NAMED_MAX) else {

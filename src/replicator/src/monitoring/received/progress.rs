@@ -8,7 +8,7 @@ use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_report::{Code, LinkReport, LinkState, ReasonCode};
 use isthmus_rule::Rule;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// A change that is committed during a measurement can be dated this much after its beginning.
@@ -25,9 +25,9 @@ pub(super) struct Progress {
     pub table: Table,
     /// Identifies the buckets of `table`, which a caller that has them does not get again.
     pub digest: u64,
-    /// The buckets whose link has not sent all that they held when it began.
+    /// The commit time of the oldest unsent change of each bucket that has any. It is 0 if that may be of any age.
     #[serde(skip)]
-    pub uncopied: BTreeSet<String>,
+    pub unsent_since: BTreeMap<String, u64>,
 }
 
 impl Progress {
@@ -36,6 +36,18 @@ impl Progress {
         let flow = Flow { now, until: Some(now), versions: Some(0), ..Flow::default() };
         let table = Table { usual: Some(now), listed_at: Some(now), ..Table::default() };
         Progress { until: Some(now), limited_by: None, flow, table, ..Progress::default() }
+    }
+
+    /// Returns the buckets that have not sent all that they held at the time `joined_at`, or that have anything to send if
+    /// there is no such time yet. Later writes do not count, so that a busy bucket completes its first copy too.
+    pub fn uncopied(&self, joined_at: Option<u64>) -> BTreeSet<String> {
+        let due = self.unsent_since.iter().filter(|(_, since)| joined_at.is_none_or(|at| **since <= at));
+        due.map(|(bucket, _)| bucket.clone()).collect()
+    }
+
+    fn note_unsent(&mut self, bucket: &str, since: u64) {
+        let oldest = self.unsent_since.entry(bucket.into()).or_insert(since);
+        *oldest = since.min(*oldest);
     }
 
     fn is_notable(&self, until: Option<u64>) -> bool {
@@ -83,8 +95,8 @@ impl Progress {
         let entry = self.table.buckets.entry(to.into()).or_insert(Entry { state, is_staged, ..Entry::default() });
         (entry.only, entry.state, entry.is_staged) = (only, entry.state.max(state), entry.is_staged && is_staged);
         self.limit_bucket(to, certain.min(reported), cause(link, certain, reported));
-        if link.existing_versions != Some(0) {
-            self.uncopied.insert(to.into());
+        if let Some(since) = oldest_unsent(link) {
+            self.note_unsent(to, since);
         }
         let flow = &mut self.flow;
         flow.links += 1;
@@ -106,7 +118,7 @@ impl Progress {
     /// Adds a bucket whose link has yet to start.
     pub fn add_pending(&mut self, bucket: &str) {
         self.limit_bucket(bucket, None, Cause::Pending);
-        self.uncopied.insert(bucket.into());
+        self.note_unsent(bucket, 0);
         self.flow.until = None;
     }
 
@@ -146,6 +158,20 @@ impl Progress {
         buckets.hash(&mut hasher);
         self.digest = hasher.finish();
     }
+}
+
+/// Returns the commit time of a link's oldest unsent change, which is 0 if that may be of any age. Returns `None` if nothing is
+/// left, apart from parked versions.
+fn oldest_unsent(link: &LinkReport) -> Option<u64> {
+    if link.existing_versions != Some(0) {
+        return Some(0);
+    }
+    if link.backlog_versions.is_some_and(|all| all <= link.parked_versions) {
+        return None;
+    }
+
+    // A link that starts at the beginning of the change feed has no backfill, and sends existing objects as its backlog.
+    Some(link.lag_seconds.and(link.oldest_pending).unwrap_or(0))
 }
 
 /// Describes what a rule sends, unless that is its whole bucket.

@@ -39,6 +39,8 @@ pub(super) type Summary = Arc<BTreeMap<String, Progress>>;
 pub(super) struct Request {
     pub wants_mark: bool,
     pub wants_uncopied: bool,
+    /// When this site first answered the caller as a member, by this site's clock. The first copy ends at that time.
+    pub joined_at: Option<u64>,
     /// The digest of the buckets that the caller already has.
     pub digest: Option<u64>,
     /// The loss, time and end of a new high-water mark of the caller's store. Such a request asks for nothing.
@@ -106,7 +108,9 @@ impl Sender {
         let remembers = remembered.is_some();
         let mark = remembered.filter(|_| request.wants_mark && has_copies);
         let uncopied = if request.wants_uncopied {
-            Box::pin(first_copy::uncopied(&*self.status.store, &self.members, &caller.peer, progress.as_ref())).await
+            let store = &*self.status.store;
+            Box::pin(first_copy::uncopied(store, &self.members, &caller.peer, progress.as_ref(), request.joined_at))
+                .await
         } else {
             None
         };
