@@ -106,7 +106,7 @@ async fn a_bucket_that_a_client_filled_at_a_replacement_is_incomplete_until_it_h
     fs::remove_dir_all(root.join("fra")).unwrap();
 
     let fra = start(root, "fra", "--new-store").await;
-    fra.until_degraded("join a site that has the data").await;
+    fra.until_degraded("to get its data back, join a site").await;
     fra.s3.create_bucket().bucket("photos").send().await.unwrap();
     fra.s3.put_object().bucket("photos").key("early").body(vec![1].into()).send().await.unwrap();
     said(root, "peer remove fra -s ams", 1);
@@ -138,7 +138,7 @@ async fn a_replacement_without_a_source_answers_once_an_operator_confirms_it() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path();
     let fra = start(root, "fra", "--new-store --bucket photos").await;
-    fra.until_degraded("join a site that has the data").await;
+    fra.until_degraded("to get its data back, join a site").await;
     assert_eq!(status_of_get(&fra.s3, "photos", "cat").await, Some(503));
 
     said(root, "failover confirm -s fra", 0);

@@ -33,9 +33,9 @@ async fn an_existing_bucket_is_shared_only_after_a_command_at_each_site() {
             let conflict = pair.run("ams", second, 64);
             assert_contains(&conflict, &["no common past"]);
             assert_eq!(pair.manifests(), before);
-            let printed = Vec::from_iter(conflict.lines().filter_map(|line| line.strip_prefix("isthmus ")));
-            assert_eq!(printed, ["bucket resolve both --merge-with fra", second]);
-            assert_contains(&pair.run("ams", printed[0], 0), &["allowed to merge"]);
+            let resolve = "bucket resolve both --merge-with fra";
+            assert_contains(&conflict, &[format!("`isthmus {resolve}`").as_str()]);
+            assert_contains(&pair.run("ams", resolve, 0), &["allowed to merge"]);
         }
         assert_contains(&pair.run("ams", second, 0), &[verdict]);
         assert!(has(&ams, bucket, "of-fra").await, "it had arrived when the command ended");

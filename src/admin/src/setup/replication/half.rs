@@ -117,11 +117,11 @@ impl Half<'_> {
         }
     }
 
-    /// Checks that the two-way rules of `command` would not mix the objects of unrelated buckets.
+    /// Checks that two-way rules would not mix the objects of unrelated buckets.
     ///
     /// # Errors
     /// Both buckets hold objects, and they have no common past.
-    pub async fn check_related(&self, here: &Side, there: &Side, command: &str) -> Result<(), Error> {
+    pub async fn check_related(&self, here: &Side, there: &Side) -> Result<(), Error> {
         let Some(theirs) = &there.sample else { return Ok(()) };
         let already_replicates = here.sends() || there.sends();
         if here.bucket.is_none() || theirs.is_empty() || already_replicates {
@@ -141,8 +141,8 @@ impl Half<'_> {
         }
         Err(Error::Conflict(format!(
             "bucket {bucket} is in conflict with {peer}: both sites hold objects in it, and the two buckets have no common \
-             past. A merge cannot be undone. To merge them, run this here:\n\n\
-             isthmus bucket resolve {bucket} --merge-with {peer}\n{command}"
+             past. A merge cannot be undone. To merge them, run `isthmus bucket resolve {bucket} --merge-with {peer}`, and \
+             then repeat this command."
         )))
     }
 

@@ -65,7 +65,7 @@ impl Replication<'_> {
             && terms.receive
             && let Some(there) = state.there.side()
         {
-            half.check_related(&state.here, there, &terms.command(bucket, peer)).await?;
+            half.check_related(&state.here, there).await?;
         }
         let mut command = Command { history_days, recovery_days, ..Command::new(half, terms, &state)? };
         // The window comes before the consent, with which the peer can begin to send deletes.
