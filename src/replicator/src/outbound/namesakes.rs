@@ -3,6 +3,7 @@
 //! A link first asks its own store, which is enough if the bucket was empty or is known to be related. Otherwise it asks the peer
 //! before it sends anything, because only the peer knows whether it sends the same keys back.
 use super::offers::{Ends, Offers, failure_of};
+use isthmus_backend::Error;
 use isthmus_drill::is_canary;
 use isthmus_journal::LinkId;
 use isthmus_link::Failure;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage_core::restrictions::Prefixes;
-use storage_core::shared_buckets::past::{Past, Relation};
+use storage_core::shared_buckets::past::{Past, Relation, UNKNOWN_TO_STORE};
 use storage_core::shared_buckets::{Request, Response};
 use tokio::time::{Instant, sleep};
 
@@ -45,21 +46,38 @@ enum Verdict {
     Unknown,
 }
 
+/// Asks this site's store. [`CallError::Unsupported`] lets buckets merge, so only an external store or that of 0.4.0 gives it.
+async fn ask_store(offers: &Offers, request: Request) -> Result<Response, CallError> {
+    let is_bundled = offers.members.store.external().is_none();
+    let Some(store) = offers.members.provisioning.as_ref().filter(|_| is_bundled) else {
+        return Err(CallError::Unsupported);
+    };
+    match store.share_buckets(request).await {
+        Ok(response) => response.ok_or(CallError::Unsupported),
+        Err(Error::Invalid(why)) if why.contains(UNKNOWN_TO_STORE) => Err(CallError::Unsupported),
+        Err(error) => Err(CallError::Unavailable(format!("cannot read or save the bucket's past: {error}"))),
+    }
+}
+
 /// Returns a bucket's past, or `None` if the bucket is missing. `two_way` narrows the sample if it is a single prefix.
 async fn read_past(offers: &Offers, bucket: &str, peer: &str, two_way: &Prefixes) -> Result<Option<Past>, CallError> {
     let prefix = match Vec::from_iter(two_way.iter()).as_slice() {
         [only] => String::from(*only),
         _ => String::new(),
     };
-    match offers.ask(Request::Past { bucket: bucket.into(), peer: peer.into(), prefix }).await? {
+    match ask_store(offers, Request::Past { bucket: bucket.into(), peer: peer.into(), prefix }).await? {
         Response::Past(past) => Ok(Some(past)),
         _ => Ok(None),
     }
 }
 
-/// Saves a relation. A store that takes no writes must still send, so a failure is only logged.
+async fn save(offers: &Offers, bucket: &str, peer: &str, relation: Relation) -> Result<(), CallError> {
+    ask_store(offers, Request::Relate { bucket: bucket.into(), peer: peer.into(), relation }).await.map(drop)
+}
+
+/// Saves a relation that can be found out again. A store that takes no writes must still send, so a failure is only logged.
 async fn relate(offers: &Offers, bucket: &str, peer: &str, relation: Relation) {
-    if let Err(error) = offers.ask(Request::Relate { bucket: bucket.into(), peer: peer.into(), relation }).await {
+    if let Err(error) = save(offers, bucket, peer, relation).await {
         tracing::warn!(bucket, peer, %error, "Cannot save whether a bucket is related to the peer's.");
     }
 }
@@ -130,10 +148,11 @@ impl NamesakeCheck {
         NamesakeCheck { offers, peer: peer.into(), created_at: Instant::now(), begun, findings }
     }
 
-    /// Saves how the link begins, which needs no connection. A failure is repeated by the next check.
-    pub async fn note_start(&self, link: CheckedLink<'_>) {
+    /// Saves how the link begins, which needs no connection. A new link must not get a checkpoint before this has succeeded,
+    /// because a checkpoint without a relation marks a link that has replicated under an earlier release.
+    pub async fn note_start(&self, link: CheckedLink<'_>) -> Result<(), CallError> {
         let mut findings = self.findings.lock().await;
-        _ = self.start(link, &mut findings).await;
+        self.start(link, &mut findings).await
     }
 
     /// Returns the condition of a link whose buckets are in conflict.
@@ -190,7 +209,7 @@ impl NamesakeCheck {
     async fn needs_no_question(&self, link: CheckedLink<'_>) -> Result<bool, CallError> {
         let (offers, bucket) = (&*self.offers, link.bucket);
         // Site replication compares the buckets of its own links.
-        if is_derived(&link.id.rule) || is_canary(bucket) || !offers.members.has_offers() {
+        if is_derived(&link.id.rule) || is_canary(bucket) {
             return Ok(true);
         }
 
@@ -203,7 +222,9 @@ impl NamesakeCheck {
         };
         let age_millis = u64::try_from(self.created_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         let relation = past.at_start(link.has_run, age_millis);
-        if past.relation != Some(relation) {
+        if past.relation.is_none() && !link.has_run {
+            save(offers, bucket, &self.peer, relation).await?;
+        } else if past.relation != Some(relation) {
             relate(offers, bucket, &self.peer, relation).await;
         }
         Ok(relation == Relation::Related)

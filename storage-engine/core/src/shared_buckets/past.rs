@@ -2,6 +2,17 @@
 use super::sample::Sample;
 use serde::{Deserialize, Serialize};
 
+/// How a store of release 0.4.0 refuses a question about the past. Its error has no code that tells this from other causes.
+pub const UNKNOWN_TO_STORE: &str = "unknown variant `past`";
+/// How far the clocks of a store's nodes may differ before the age of a version counts as unknown.
+const SKEW_MAX_MILLIS: u64 = 1_000;
+
+/// Returns the age of a version. One that is dated in the future may have any age.
+pub fn age_millis(written_millis: u64, now_millis: u64) -> u64 {
+    let is_in_future = written_millis > now_millis.saturating_add(SKEW_MAX_MILLIS);
+    if is_in_future { u64::MAX } else { now_millis.saturating_sub(written_millis) }
+}
+
 /// What a store has saved about one of its buckets and a peer. It only ever changes to a later variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -31,7 +42,7 @@ impl Past {
         // What is written while the rule exists is meant for the replicated bucket, even if the peer is down.
         let was_empty = !self.sample.has_more && self.age_millis <= link_age_millis;
         match self.relation {
-            // A link of this release saves a relation when it starts, so this one has replicated under an earlier release.
+            // This release saves a relation before a link's first checkpoint, so this link has run under an earlier one.
             None if has_run => Relation::Related,
             None | Some(Relation::Undecided) if was_empty => Relation::Related,
             known => known.unwrap_or(Relation::Undecided),
@@ -77,6 +88,14 @@ mod tests {
         assert_eq!(past(None, "1").at_start(true, 0), Related);
         assert_eq!(past(None, "1").at_start(false, 0), Undecided);
         assert_eq!(past(Some(Undecided), "1").at_start(true, 0), Undecided, "a restart ends no conflict");
+    }
+
+    #[test]
+    fn a_version_from_the_future_is_not_taken_for_a_new_one() {
+        let dated = |written_millis| Past { age_millis: age_millis(written_millis, 50_000), ..past(None, "1") };
+        assert_eq!(dated(49_000).at_start(false, 2_000), Related);
+        assert_eq!(dated(50_010).at_start(false, 2_000), Related);
+        assert_eq!(dated(90_000).at_start(false, 2_000), Undecided);
     }
 
     #[test]

@@ -131,7 +131,8 @@ impl BucketWatcher {
         let route = link.watch.route.borrow().clone();
         let far_end = link.watch.far_end.borrow().clone();
         if let (Some(namesakes), Some(route)) = (&self.namesakes, &route) {
-            Box::pin(namesakes.note_start(route.to_check())).await;
+            // The next check repeats it after a failure.
+            _ = Box::pin(namesakes.note_start(route.to_check())).await;
         }
         let (Some(route), Some(far_end)) = (route, far_end) else {
             worker::postpone("until this process owns the link and the peer is connected");

@@ -1,6 +1,7 @@
 //! Chooses a link's starting position: its checkpoint in the journal or, if there is none, the position saved in the
 //! store. The position is made durable before the first read, so a restart neither repeats nor skips changes.
 use super::{consumer_name, old_brake, recreated};
+use crate::outbound::namesakes::{CheckedLink, NamesakeCheck};
 use crate::outbound::refill::Refill;
 use crate::outbound::resources::SiteResources;
 use crate::state::handovers;
@@ -71,8 +72,15 @@ pub(super) async fn load(
     epoch: u64,
     bucket: &str,
     refill: &Refill,
+    namesakes: Option<&NamesakeCheck>,
 ) -> Result<Loaded, Blocked> {
     let (mut checkpoint, rows) = shared.journal.load(id, ROWS_MAX).await?;
+    if let Some(namesakes) = namesakes
+        && checkpoint.is_none()
+    {
+        let link = CheckedLink { id, bucket, peer_bucket: &view.destination.bucket, has_run: false };
+        Box::pin(namesakes.note_start(link)).await.map_err(store::Error::unavailable)?;
+    }
     let floor = shared.store.register(bucket, &consumer_name(id), true).await?;
 
     // The far end of the rule may have changed while no process ran it. The store must not keep changes for the

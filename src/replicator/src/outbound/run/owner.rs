@@ -326,7 +326,8 @@ async fn start<'a>(
         let mut loaded = if view.rule.is_import() {
             begin::load_import(shared, &*path.source, &id, &bucket.name).await?
         } else {
-            begin::load(shared, view, &id, claim.epoch, &bucket.name, &path.refill).await?
+            begin::load(shared, view, &id, claim.epoch, &bucket.name, &path.refill, path.limits.namesakes.as_deref())
+                .await?
         };
         if *is_successor {
             loaded = begin::take_over(shared, view, &id, claim.epoch, loaded).await?;

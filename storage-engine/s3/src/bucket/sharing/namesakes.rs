@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use storage_core::shared_buckets::Response;
 use storage_core::shared_buckets::notice::Consent;
-use storage_core::shared_buckets::past::{Past, Relation};
+use storage_core::shared_buckets::past::{self, Past, Relation};
 use storage_core::shared_buckets::sample::{Sample, VERSIONS_MAX};
 use storage_object::{Error, ListQuery};
 
@@ -25,7 +25,7 @@ async fn read_sample(handler: &S3Handler, bucket: &str, prefix: String) -> Resul
     for entry in &page.entries {
         let key = &entry.version.key;
         let Some(birth) = &entry.version.birth else { continue };
-        age_millis = now_millis.saturating_sub(birth.order.hlc.millis()).max(age_millis);
+        age_millis = past::age_millis(birth.order.hlc.millis(), now_millis).max(age_millis);
         sample.versions.insert(digest(&json!([key, birth.order.hlc.bits(), birth.order.origin.as_str()])));
         if !entry.version.is_delete_marker() {
             sample.contents.insert(digest(&json!([key, birth.size_bytes, birth.etag])));
