@@ -1,4 +1,5 @@
-//! Decides whether a link of a written rule may send, from what both sites know about the past of their buckets.
+//! Decides whether two buckets are unrelated, and whether a link of a written rule may send, from what both sites know about
+//! the past of their buckets.
 use super::sample::Sample;
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +38,21 @@ pub struct Past {
 }
 
 impl Past {
+    /// Returns the past of a bucket of which only the sample is known.
+    pub fn of(sample: Sample) -> Past {
+        Past { sample, ..Past::default() }
+    }
+
+    /// Whether both buckets hold objects and have no common past. Links, site replication and `isthmus replicate` all ask this.
+    pub fn is_unrelated_to(&self, theirs: &Past) -> bool {
+        let relations = [self.relation, theirs.relation];
+        if relations.contains(&Some(Relation::Related)) || self.sample.is_empty() || theirs.sample.is_empty() {
+            return false;
+        }
+        // After a fan-in, one bucket has versions of the other although the two are unrelated.
+        relations.contains(&Some(Relation::FanIn)) || !self.sample.is_related_to(&theirs.sample)
+    }
+
     /// Returns the relation with which a link begins. `has_run` says that the journal knew the link, which began this long ago.
     pub fn at_start(&self, has_run: bool, link_age_millis: u64) -> Relation {
         // What is written while the rule exists is meant for the replicated bucket, even if the peer is down.
@@ -55,9 +71,7 @@ impl Past {
             return Some(known);
         }
 
-        // After a fan-in, the sender has versions of this bucket although the two are unrelated.
-        let has_common_past = theirs.relation != Some(Relation::FanIn) && self.sample.is_related_to(&theirs.sample);
-        if has_common_past || self.sample.is_empty() || theirs.sample.is_empty() {
+        if !self.is_unrelated_to(theirs) {
             return Some(Relation::Related);
         }
         (!is_two_way).then_some(Relation::FanIn)
@@ -110,5 +124,6 @@ mod tests {
         assert_eq!(mixed.towards_sender(&own, true), Some(FanIn), "the first direction goes on");
         assert_eq!(own.towards_sender(&mixed, true), None);
         assert_eq!(past(Some(Related), "1").towards_sender(&mixed, true), Some(Related));
+        assert!(mixed.is_unrelated_to(&own) && own.is_unrelated_to(&Past::of(Sample::unknown())));
     }
 }

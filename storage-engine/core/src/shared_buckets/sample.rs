@@ -18,6 +18,11 @@ pub struct Sample {
 }
 
 impl Sample {
+    /// Returns the sample of a bucket that may hold any objects.
+    pub fn unknown() -> Sample {
+        Sample { has_more: true, ..Sample::default() }
+    }
+
     /// Whether the bucket has no versions.
     pub fn is_empty(&self) -> bool {
         self.versions.is_empty() && !self.has_more
@@ -25,7 +30,7 @@ impl Sample {
 
     /// Whether the two buckets share a version, or one was copied from the other. A single equal file proves nothing, because
     /// unrelated applications write the same marker files.
-    pub fn is_related_to(&self, other: &Sample) -> bool {
+    pub(super) fn is_related_to(&self, other: &Sample) -> bool {
         let shares_version = !self.versions.is_disjoint(&other.versions);
         shares_version || self.is_copy_of(other) || other.is_copy_of(self)
     }

@@ -13,7 +13,7 @@ use isthmus_backend::ProvisionRequest;
 use isthmus_drill::is_canary;
 use isthmus_rule::site_replication::{is_generated, members_and_class_peers};
 use isthmus_rule::{GRANTS_MAX, Grant, PeerDoc, RULES_MAX};
-use storage_core::shared_buckets::past::Relation;
+use storage_core::shared_buckets::past::{Past, Relation, UNKNOWN_TO_STORE};
 use storage_core::shared_buckets::sample::Sample;
 use storage_core::shared_buckets::{BucketState, Request, Response};
 use storage_object::bucket::name;
@@ -107,12 +107,17 @@ impl Half<'_> {
 
     /// Returns what the bucket holds, or `None` if it may be merged with the peer's or the store cannot tell.
     pub async fn sample(&self) -> Result<Option<Sample>, Error> {
+        Ok(self.past().await?.filter(|past| past.relation != Some(Relation::Related)).map(|past| past.sample))
+    }
+
+    /// Returns the bucket's past, or `None` if the bucket is missing, or the store is external or of release 0.4.0.
+    async fn past(&self) -> Result<Option<Past>, Error> {
         let Some(store) = self.local.provisioning.as_ref() else { return Ok(None) };
         let request = Request::Past { bucket: self.bucket.into(), peer: self.peer.name.clone(), prefix: String::new() };
         match store.share_buckets(request).await {
-            Ok(Some(Response::Past(past))) if past.relation != Some(Relation::Related) => Ok(Some(past.sample)),
-            // An older store does not know the request, and refuses it.
-            Ok(_) | Err(isthmus_backend::Error::Invalid(_)) => Ok(None),
+            Ok(Some(Response::Past(past))) => Ok(Some(past)),
+            Ok(_) => Ok(None),
+            Err(isthmus_backend::Error::Invalid(why)) if why.contains(UNKNOWN_TO_STORE) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -124,12 +129,12 @@ impl Half<'_> {
     pub async fn check_related(&self, here: &Side, there: &Side) -> Result<(), Error> {
         let Some(theirs) = &there.sample else { return Ok(()) };
         let already_replicates = here.sends() || there.sends();
-        if here.bucket.is_none() || theirs.is_empty() || already_replicates {
+        if already_replicates {
             return Ok(());
         }
 
-        let Some(own) = self.sample().await? else { return Ok(()) };
-        if own.is_empty() || own.is_related_to(theirs) {
+        let Some(own) = self.past().await? else { return Ok(()) };
+        if !own.is_unrelated_to(&Past::of(theirs.clone())) {
             return Ok(());
         }
 

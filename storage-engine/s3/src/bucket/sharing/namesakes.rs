@@ -46,13 +46,6 @@ pub async fn sample_to_publish(handler: &S3Handler, case: &Case) -> Result<Sampl
 
 /// Whether merging the bucket with that of `peer` could mix the objects of unrelated buckets.
 pub fn has_unrelated_objects(case: &Case, peer: &PeerCase, sample: &Sample, relation: Option<Relation>) -> bool {
-    // A binding to a bucket that is gone without a tombstone means that the peer has lost its drives.
-    let has_replicated = peer.is_source || relation == Some(Relation::Related);
-    let their_sample = peer.theirs.as_ref().and_then(|theirs| theirs.sample.as_ref());
-    if has_replicated || their_sample.is_some_and(|theirs| sample.is_related_to(theirs)) {
-        return false;
-    }
-
     // An empty copy must not connect the objects that are on their way to it with those of another bucket.
     let may_send_objects = |other: &PeerCase| {
         let Some(theirs) = &other.theirs else { return other.is_source };
@@ -60,7 +53,16 @@ pub fn has_unrelated_objects(case: &Case, peer: &PeerCase, sample: &Sample, rela
         let is_copy = buckets.is_some_and(|(own, other)| own.is_same(other));
         is_copy && theirs.consent.sends && !theirs.sample.as_ref().is_some_and(Sample::is_empty)
     };
-    !sample.is_empty() || case.peers.iter().any(may_send_objects)
+    let awaits_objects = sample.is_empty() && case.peers.iter().any(may_send_objects);
+    let sample = if awaits_objects { Sample::unknown() } else { sample.clone() };
+
+    // A binding to a bucket that is gone without a tombstone means that the peer has lost its drives.
+    let relation = if peer.is_source { Some(Relation::Related) } else { relation };
+
+    // An empty bucket at the peer takes the first step itself, because only its own store knows that it is still empty.
+    let published = peer.theirs.as_ref().and_then(|theirs| theirs.sample.clone());
+    let their_sample = published.filter(|it| !it.is_empty()).unwrap_or_else(Sample::unknown);
+    Past { relation, ..Past::of(sample) }.is_unrelated_to(&Past::of(their_sample))
 }
 
 /// Answers a link or `isthmus replicate` about the past of a bucket.
