@@ -137,6 +137,45 @@ async fn unrelated_buckets_with_objects_merge_only_on_request() {
     fra.expect(&ams, InSync, "").await;
 }
 
+/// Permanently deletes what [`Store::put`] has written.
+async fn remove_object(store: &Store) {
+    let versions = store.objects.reader.versions(BUCKET, store.name).await.unwrap();
+    for version in versions.iter().filter(|it| it.is_live()) {
+        store.objects.operations.delete(BUCKET, store.name, Some(version.id), Default::default(), false).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn deleting_a_merged_bucket_reaches_the_peer_only_once_it_has_held_objects() {
+    for has_held_objects in [false, true] {
+        let (fra, ams) = pair().await;
+        for store in [&fra, &ams] {
+            store.create().await;
+            store.put().await;
+        }
+        exchange(&fra, &ams).await;
+        fra.expect(&ams, Conflict, "no common past").await;
+
+        // A change of the scope stands for the periodic look at the bucket's contents.
+        remove_object(&fra).await;
+        fra.share(Scope { exclude: vec!["other".into()], ..everything() }).await;
+        exchange(&fra, &ams).await;
+        ams.expect(&fra, InSync, "").await;
+        if has_held_objects {
+            fra.put().await;
+            fra.share(everything()).await;
+            exchange(&fra, &ams).await;
+            remove_object(&fra).await;
+        }
+
+        fra.objects.bucket_admin.delete_bucket(BUCKET).await.unwrap();
+        exchange(&fra, &ams).await;
+        assert_eq!(fra.objects.buckets.bucket_to_read(BUCKET).await.is_err(), has_held_objects);
+        assert_eq!(ams.cleared(&fra).await.is_none(), has_held_objects);
+        assert_eq!(ams.count_versions().await, 1);
+    }
+}
+
 #[tokio::test]
 async fn an_empty_bucket_does_not_connect_two_unrelated_ones() {
     let (fra, ams) = pair().await;

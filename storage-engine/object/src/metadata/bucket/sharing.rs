@@ -212,6 +212,11 @@ impl Buckets {
     /// Writes the tombstones of a shared bucket that is about to be deleted.
     pub(crate) async fn note_deletion(&self, held: &StoredBucket) -> Result<(), Error> {
         let Some(sharing) = &held.sharing else { return Ok(()) };
+        // The client has never seen the objects of the peer's bucket, so it cannot mean that one.
+        if sharing.awaits_objects {
+            return Ok(());
+        }
+
         let change = |deletions: &mut Deletions| {
             deletions.confirmed = trim(deletions.tombstones(Some(held.bucket.id)), None);
             deletions.last = tombstones_for(&sharing.ids, &deletions.confirmed, self.system.sets.clock.now_millis());

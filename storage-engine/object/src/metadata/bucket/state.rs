@@ -129,6 +129,9 @@ pub struct Sharing {
     /// Whether the bucket's class is strict.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_strict: bool,
+    /// Whether the bucket was empty when it merged with a peer's filled one, and has not been seen to hold objects since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_objects: bool,
 }
 
 impl Sharing {

@@ -302,11 +302,13 @@ impl Case {
             let is_bound = self.bound_ids.contains(&ours.local_id);
             let mut usage = Usage { is_empty: false, is_bound, has_unrelated_objects: true };
             let mut step = merge::next_step(&ours, &theirs, usage);
+            let mut is_only_peer_filled = false;
             if matches!(&step, Some(Step::Refuse(Obstacle::Unrelated(differences))) if differences.is_empty()) {
                 let sample = Box::pin(namesakes::sample_to_publish(handler, self)).await?;
                 let relation = Box::pin(relations::load(&handler.objects, &local, &peer.name)).await?;
                 usage.has_unrelated_objects = namesakes::has_unrelated_objects(self, peer, &sample, relation);
                 step = merge::next_step(&ours, &theirs, usage);
+                is_only_peer_filled = sample.is_empty() && theirs.sample.as_ref().is_some_and(|it| !it.is_empty());
                 self.sample = Some(sample);
             }
             let is_empty = match step {
@@ -339,7 +341,10 @@ impl Case {
                     return Ok(true);
                 }
                 Some(Step::Write(wanted)) => {
-                    let change = self.change(handler, &wanted);
+                    let mut change = self.change(handler, &wanted);
+                    if is_only_peer_filled {
+                        change.await_objects();
+                    }
                     let was_deleted = ours.living(&theirs).is_none();
                     // One refused setting must not keep a revocation from a bucket that is already shared.
                     let is_shared = ours.bucket.zip(theirs.bucket).is_some_and(|(own, other)| own.is_same(&other));
@@ -362,7 +367,19 @@ impl Case {
             };
             self.peers[index].obstacle = obstacle;
         }
-        Ok(self.apply_scopes(handler).await? || self.end_routes(handler).await?)
+        Ok(self.apply_scopes(handler).await? || self.end_routes(handler).await? || self.note_objects(handler).await?)
+    }
+
+    /// Records that a bucket which awaits a peer's objects now holds some, and returns whether that took a write.
+    async fn note_objects(&self, handler: &S3Handler) -> Result<bool, Error> {
+        let local = &self.local;
+        let Some((held, before)) = local.stored.held.as_ref().zip(local.sharing()) else { return Ok(false) };
+        if !before.awaits_objects || !has_versions(handler, &local.name).await? {
+            return Ok(false);
+        }
+        let sharing = Sharing { awaits_objects: false, ..before.clone() };
+        Box::pin(handler.objects.buckets.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await?;
+        Ok(true)
     }
 
     /// Whether this site both sends the bucket to a peer and receives it.

@@ -16,7 +16,8 @@ use tokio::time::Instant;
 
 /// The delay before a bucket name is tried again after an error.
 const RETRY: Duration = Duration::from_secs(2);
-/// How often the store checks whether a deleted or conflicting bucket has become empty, or a missing master key has appeared.
+/// How often the store checks whether a deleted or conflicting bucket has become empty, a merged one has got objects, or a
+/// missing master key has appeared.
 const RECHECK: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -142,6 +143,7 @@ impl State {
         self.failed.remove(name);
         let rival = case.rival();
         let is_sweeping = self.plan_sweeps(case);
+        let awaits_objects = case.local.sharing().is_some_and(|sharing| sharing.awaits_objects);
         for found in &case.peers {
             let Some(peer) = self.peers.get_mut(&found.name) else { continue };
             let mut notice = case.notice(found);
@@ -167,7 +169,7 @@ impl State {
             }
             peer.bindings.extend(binding.map(|binding| (name.clone(), binding)));
             self.revision += u64::from(peer.report(name, state, now_millis));
-            if found.obstacle.is_some() {
+            if found.obstacle.is_some() || awaits_objects {
                 self.read_at.insert(name.clone(), Instant::now() + storage_core::clock::poll_interval(RECHECK));
             }
         }

@@ -88,6 +88,11 @@ impl Change {
         self.sharing.team = team;
     }
 
+    /// Records that the bucket is empty while it merges with a peer's filled one.
+    pub fn await_objects(&mut self) {
+        self.sharing.awaits_objects = true;
+    }
+
     /// Checks that the store can encrypt the objects of the changed bucket.
     pub fn check_keys(&self, handler: &S3Handler) -> Result<(), KeyError> {
         setting::check_keys(handler, &self.bucket)
