@@ -51,6 +51,7 @@ async fn a_started_copy_is_reported_and_changes_nothing_at_the_peer() {
     fra.restart().await;
     fra.put(BUCKET, "after-a-restart").await;
     ams.until_has(BUCKET, "after-a-restart").await;
+    assert_contains(&copy.run_failing("failover force --lost ams").await, &["a second instance"]);
     copy.stop().await;
 
     fra.put(BUCKET, "later").await;

@@ -15,7 +15,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// A process that is silent for this long has missed a ping, so its successor waits for the verdict instead of connecting again.
 const FADING_AFTER: Duration = Duration::from_millis(2250);
 const FADING_POLL: Duration = Duration::from_millis(50);
-/// How long the admitted process must be heard beside a refused one, before that counts as a duplicate.
+/// How long the admitted process must be heard beside a refused one, before that counts as a duplicate. Until then it may be a
+/// predecessor that is shutting down. The refused one changes nothing at the peer meanwhile.
 const OVERLAP_MIN: Duration = Duration::from_secs(5);
 /// How long a known duplicate waits for the original, which may only be restarting or reconnecting.
 const DUPLICATE_WAIT: Duration = Duration::from_secs(30);
@@ -43,6 +44,8 @@ pub struct Instance {
     pub run: Mutex<Option<u64>>,
     /// Whether a peer has refused this process as a duplicate. The process says so itself, because a peer that restarts forgets it.
     is_duplicate: AtomicBool,
+    /// When a peer last refused this process in favour of another one, unless a peer has admitted it since.
+    refused_at: Mutex<Option<Instant>>,
 }
 
 impl PartialEq for Instance {
@@ -55,12 +58,17 @@ impl Eq for Instance {}
 
 impl Instance {
     pub fn new(process: u64) -> Self {
-        Instance { process, run: Mutex::default(), is_duplicate: AtomicBool::new(false) }
+        Instance { process, run: Mutex::default(), is_duplicate: AtomicBool::new(false), refused_at: Mutex::default() }
     }
 
     /// Whether a peer has refused this process as a duplicate, and none has admitted it since.
     pub fn is_duplicate(&self) -> bool {
         self.is_duplicate.load(Ordering::Relaxed)
+    }
+
+    /// Whether a peer has just refused this process in favour of another one. That may also be a predecessor that is about to end.
+    pub fn is_refused(&self) -> bool {
+        self.refused_at.lock().is_some_and(|at| at.elapsed() < ATTEMPT_PAUSE_MAX)
     }
 
     pub(crate) fn to_features(&self) -> Vec<String> {
@@ -72,12 +80,17 @@ impl Instance {
 
     pub(crate) fn note_admission(&self) {
         self.is_duplicate.store(false, Ordering::Relaxed);
+        *self.refused_at.lock() = None;
     }
 
     /// Takes the reason with which a peer has answered Hello, and returns whether it is about another instance.
     pub(crate) fn note_refusal(&self, reason: &str) -> bool {
         self.is_duplicate.fetch_or(reason == DUPLICATE, Ordering::Relaxed);
-        reason == DUPLICATE || reason == STILL_CONNECTED
+        let is_about_another = reason == DUPLICATE || reason == STILL_CONNECTED;
+        if is_about_another {
+            *self.refused_at.lock() = Some(Instant::now());
+        }
+        is_about_another
     }
 }
 
@@ -273,6 +286,22 @@ mod tests {
         advance(SILENCE_MAX).await;
         assert!(connect(&receiver, &successor).is_some());
         assert!(receiver.duplicated_peers().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_knows_of_its_first_refusal_until_it_is_admitted_or_the_peer_is_gone() {
+        let receiver = Arc::new(Instances::default());
+        let _original = connect(&receiver, &instance(1, 10)).unwrap();
+        let [admitted, abandoned] = [instance(2, 11), instance(3, 12)];
+        for second in [&admitted, &abandoned] {
+            assert!(connect(&receiver, second).is_none());
+            assert!(second.is_refused() && !second.is_duplicate());
+        }
+
+        admitted.note_admission();
+        assert!(!admitted.is_refused());
+        advance(ATTEMPT_PAUSE_MAX).await;
+        assert!(!abandoned.is_refused());
     }
 
     #[tokio::test(start_paused = true)]

@@ -55,14 +55,17 @@ impl Coordination {
 
     /// Refuses a command that would let a started copy of the site act in place of the original.
     pub fn check_not_duplicate(&self) -> Result<(), AdminError> {
-        if !self.connections.instance.is_duplicate() {
-            return Ok(());
-        }
-        Err(AdminError::Conflict(
+        let instance = &self.connections.instance;
+        let why = if instance.is_duplicate() {
             "this process is a second instance of the site, so its peers refuse it; stop it, and run the command at the \
              original. If the original is lost, restart this process first"
-                .into(),
-        ))
+        } else if instance.is_refused() {
+            "this process may be a second instance of the site, because a peer is still connected to another one; try again \
+             in 15 s"
+        } else {
+            return Ok(());
+        };
+        Err(AdminError::Conflict(why.into()))
     }
 
     /// Starts to move the role for each rule that replicates to `peer`, or only for `rule`. The move completes in the
