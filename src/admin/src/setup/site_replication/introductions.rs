@@ -31,23 +31,24 @@ const LEAVE_TOPIC: &str = "leave-group";
 const INTERVAL: Duration = Duration::from_secs(30);
 /// The time between exchanges while a member is unreachable. Such a call fails without any traffic.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// The shortest time between exchanges, however often a peer changes its roster.
+/// The shortest time between exchanges, however often a peer changes its member list.
 const PAUSE: Duration = Duration::from_millis(100);
 const CALL_MAX: Duration = Duration::from_secs(15);
-/// How long a starting site waits for all rosters before it acts on any, or shares anything. It may have missed a removal.
+/// How long a starting site waits for all member lists before it acts on any, or shares anything. It may have missed
+/// a removal.
 const STARTUP_MAX: Duration = Duration::from_secs(10);
 /// How long a member gets to follow a removal before it receives anything again.
 const HOLD_MAX: Duration = Duration::from_secs(20);
 
 /// The start times of the periods in which nothing is sent to a member.
 struct Holds {
-    /// When this site started, until it has every roster that it can get.
+    /// When this site started, until it has every member list that it can get.
     started: Option<Instant>,
     /// When each member that still has a removed site was told of the removal.
     told: BTreeMap<String, Instant>,
 }
 
-/// The service that exchanges rosters with the members.
+/// The service that exchanges member lists with the members.
 pub struct Introductions {
     local: Arc<LocalSite>,
     channel: Arc<SiteChannel>,
@@ -114,7 +115,7 @@ impl Introductions {
         }
     }
 
-    /// Returns the sites in the members' rosters, each with whether it is down, or `None` if there is no roster.
+    /// Returns the sites that the members list, each with whether it is down, or `None` if no member has sent its list.
     fn listed_sites(&self, members: &[Member]) -> Option<BTreeMap<String, bool>> {
         let heard = self.heard.lock();
         let mut all: Option<BTreeMap<String, bool>> = None;
@@ -130,7 +131,7 @@ impl Introductions {
         all
     }
 
-    /// Returns the members that exchange rosters.
+    /// Returns the members that exchange member lists.
     fn members(&self) -> Vec<Member> {
         let all = self.local.site_replication().group_members().into_iter();
         all.filter(|member| member.shares_removals() && !member.is_suspended).collect()

@@ -13,7 +13,7 @@ use isthmus_rule::site_replication::{Member, members_and_class_peers};
 use isthmus_rule::watch_kube::secrets::PEER_CAS;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The rosters of the members that answer, by the name of the Peer.
+/// The member lists of the members that answer, by the name of the Peer.
 pub(super) type Heard = BTreeMap<String, Roster>;
 
 /// A site that a member replicates with, and this one does not because one of the two has removed the other.

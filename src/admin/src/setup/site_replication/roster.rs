@@ -23,15 +23,15 @@ pub(super) struct Roster {
     pub changes: BTreeMap<String, Dates>,
 }
 
-/// A member of the site that sends a roster.
+/// A member of the site that sends a member list.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Listed {
-    /// Whether this member has removed the site that receives the roster.
+    /// Whether this member has removed the site that receives the member list.
     pub refuses: bool,
     /// The digests of its CAs, which distinguish it from an earlier site of the same name.
     pub authorities: BTreeSet<String>,
-    /// Whether it is down, and would otherwise be introduced to the site that receives the roster.
+    /// Whether it is down, and would otherwise be introduced to the site that receives the member list.
     pub is_awaited: bool,
 }
 

@@ -18,7 +18,7 @@ pub(super) struct Evidence {
     pub senders: BTreeMap<String, Option<BTreeSet<String>>>,
     /// Each of those members with each bucket that is in conflict with it.
     pub conflicts: Vec<(String, String)>,
-    /// The gaps of conflicts whose bucket has got the member's data, or is no longer to get it.
+    /// The gaps of conflicts whose bucket has received the member's data, or no longer replicates from that member.
     pub resolved: BTreeSet<Gap>,
     /// Until when this site has the writes of each peer.
     pub received_until: BTreeMap<String, u64>,

@@ -71,7 +71,7 @@ fn conflicts(site: &Site) -> Vec<(String, String)> {
     of_members.concat()
 }
 
-/// Whether the bucket of a conflict's gap has all that the member holds, or is no longer to get it.
+/// Whether the bucket of a conflict's gap has all that the member holds, or no longer replicates from it.
 fn is_resolved(site: &Site, resync: &Resync, received: &Receipts, gap: &Gap) -> bool {
     let mut lists = site.members.select(|member, known| {
         let list = known.buckets.as_ref()?;
