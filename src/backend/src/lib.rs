@@ -19,7 +19,7 @@ use bytes::Bytes;
 use isthmus_report::capability::Capability;
 use std::ops::Range;
 use std::time::Duration;
-pub use storage_api::operations::{Administration, ObjectOperations, Provisioning};
+pub use storage_api::operations::{Administration, ObjectOperations, Provisioning, is_unknown_operation};
 pub use storage_api::{
     BucketInfo, DrillReply, DrillRequest, LostEntry, LostList, RemoteAnswer, RemoteRead, StoreHealth,
 };

@@ -17,7 +17,7 @@
 mod declare;
 mod tagged;
 
-pub use declare::{ApiClient, Delivery, Location, Reaches, decode, encode};
+pub use declare::{ApiClient, Delivery, Location, Reaches, decode, encode, is_unknown_operation};
 pub(crate) use tagged::Payload;
 pub use tagged::{has_messages, unexpected};
 

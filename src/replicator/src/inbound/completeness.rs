@@ -225,7 +225,7 @@ impl CompletenessCheck {
     async fn saved_gaps(&self) -> Result<Option<GapsAt>, store::Error> {
         match self.store.gaps(None).await {
             // A store of release 0.4.0 does not know the operation.
-            Err(store::Error::Invalid(_)) => Ok(None),
+            Err(error) if store::is_unknown_operation(&error) => Ok(None),
             saved => saved,
         }
     }

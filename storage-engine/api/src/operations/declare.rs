@@ -1,6 +1,6 @@
 //! The macro that turns the declaration of an operation into a trait's method, a client and a server, and what those need.
 use super::tagged::Reply;
-use crate::message::{ApiAnswer, ApiCall};
+use crate::message::{ApiAnswer, ApiCall, UNKNOWN_OPERATION};
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde::Serialize;
@@ -39,6 +39,11 @@ pub trait ApiClient: Send + Sync {
 
     /// Sends a request with tagged fields. Returns the answer, and the messages that follow it.
     async fn send_tagged(&self, call: ApiCall, delivery: Delivery) -> Result<(ApiAnswer, Vec<Bytes>), Error>;
+}
+
+/// Whether a store has refused a request because its release lacks the operation. Any other refusal is a failure.
+pub fn is_unknown_operation(error: &Error) -> bool {
+    matches!(error, Error::Invalid(why) if why.contains(UNKNOWN_OPERATION))
 }
 
 /// Encodes the request or the reply of the operation `name`.

@@ -61,6 +61,14 @@ async fn a_request_is_its_argument_and_a_reply_is_its_value() {
 }
 
 #[tokio::test]
+async fn a_reply_that_cannot_be_decoded_does_not_count_as_an_unknown_operation() {
+    let garbled = Recorder { reply: Some("7"), ..Recorder::default() };
+
+    assert!(is_unknown_operation(&Recorder::default().gaps(None).await.unwrap_err()));
+    assert!(!is_unknown_operation(&garbled.gaps(None).await.unwrap_err()));
+}
+
+#[tokio::test]
 async fn a_request_without_an_argument_is_null_and_a_refusal_is_an_error() {
     let store = Recorder::default();
 

@@ -12,8 +12,6 @@ use storage_core::shared_buckets::{DEFAULT_DAYS, Request, Response};
 pub(in crate::setup) const HISTORY_FIELD: &str = "history_days";
 /// The field of an offer that has the recovery window in days.
 pub(in crate::setup) const RECOVERY_WINDOW_FIELD: &str = "recovery_days";
-/// How a store of release 0.4.0 refuses [`Request::ClearLengths`]. Its error has no code that tells this from other causes.
-const UNKNOWN_TO_STORE: &str = "unknown variant `clear_lengths`";
 
 /// What is left to say about a bucket once its peers are set up.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -66,11 +64,13 @@ impl Replication<'_> {
     /// Ends the lengths that a bucket's window has from peers. A store of release 0.4.0 has none, and cannot decode the request.
     pub(in crate::setup) async fn clear_lengths(self, bucket: &str) -> Result<(), Error> {
         let Some(store) = &self.local.provisioning else { return Ok(()) };
-        match store.share_buckets(Request::ClearLengths { bucket: bucket.into() }).await {
-            Ok(_) => Ok(()),
-            Err(isthmus_backend::Error::Invalid(why)) if why.contains(UNKNOWN_TO_STORE) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        let Err(error) = store.share_buckets(Request::ClearLengths { bucket: bucket.into() }).await else {
+            return Ok(());
+        };
+
+        // A store does not name its release, but only 0.4.0 lacks the operation for gaps.
+        let is_of_0_4_0 = self.local.store.gaps(None).await.is_err_and(|it| isthmus_backend::is_unknown_operation(&it));
+        if is_of_0_4_0 && matches!(error, isthmus_backend::Error::Invalid(_)) { Ok(()) } else { Err(error.into()) }
     }
 
     async fn ask_about_history(self, request: Request) -> Result<Response, Error> {
