@@ -190,7 +190,7 @@ pub(super) fn describe(gap: &Gap, peer: &str) -> String {
         }
         Cause::FirstCopy => format!(
             "the first copy of the buckets of {peer} has not arrived; `isthmus status` there shows whether it is suspended \
-             or blocked; if that site is lost, or to serve what has arrived, {confirm}"
+             or blocked, or has parked versions; if that site is lost, or to serve what has arrived, {confirm}"
         ),
         Cause::Called => format!(
             "this site is empty, and another site calls it as one that it knew; to get its data back, join that site, or if \

@@ -161,12 +161,13 @@ impl Progress {
 }
 
 /// Returns the commit time of a link's oldest unsent change, which is 0 if that may be of any age. Returns `None` if nothing is
-/// left, apart from parked versions.
+/// left.
 fn oldest_unsent(link: &LinkReport) -> Option<u64> {
-    if link.existing_versions != Some(0) {
+    // The report does not say whether a parked version comes from the backfill.
+    if link.existing_versions != Some(0) || link.parked_versions > 0 {
         return Some(0);
     }
-    if link.backlog_versions.is_some_and(|all| all <= link.parked_versions) {
+    if link.backlog_versions == Some(0) {
         return None;
     }
 
@@ -216,5 +217,21 @@ fn cause(link: &LinkReport, until: Option<u64>, reported: Option<u64>) -> Cause 
         // Without events, the link's own time is that of the last scan too.
         () if reported < until || reported == until && link.backlog_versions == Some(0) => Cause::Unscanned,
         () => Cause::Backlog,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_parked_version_keeps_the_first_copy_unfinished() {
+        let with_parked = |parked_versions| LinkReport {
+            existing_versions: Some(0),
+            backlog_versions: Some(parked_versions),
+            parked_versions,
+            ..LinkReport::default()
+        };
+        assert_eq!([0, 1].map(|parked| oldest_unsent(&with_parked(parked))), [None, Some(0)]);
     }
 }
