@@ -295,8 +295,8 @@ async fn damaged_blobs_are_not_restored_even_from_a_copy_without_records() {
 
     // The site lists a part of the bucket only on an operator's word.
     assert!(new.s3.list_objects_v2().bucket("orders").send().await.is_err());
-    new.until_degraded("isthmus failover confirm").await;
-    new.run("failover confirm", 0).await;
+    new.until_degraded("isthmus failover confirm --accept-incomplete").await;
+    new.run("failover confirm --accept-incomplete", 0).await;
     let restored = current(&new.s3).await;
     assert_eq!(Vec::from_iter(restored.keys()), ["b/ü+ %&", "described", "folder/", "old-intact"]);
     assert_eq!(restored["old-intact"], original["old-intact"]);

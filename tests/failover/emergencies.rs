@@ -65,6 +65,29 @@ async fn a_restarted_site_waits_for_a_confirmation_while_the_standby_serves_read
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn confirming_a_role_does_not_accept_an_unfinished_first_copy() {
+    let sites = Sites::start(2).await;
+    let [fra, ams] = sites.first();
+    fra.create_bucket(BUCKET).await;
+    for number in 0..16 {
+        let data = Vec::from_iter((0..1 << 16).flat_map(|_| storage_drive::entropy::id().into_bytes()));
+        fra.s3.put_object().bucket(BUCKET).key(format!("large-{number}")).body(data.into()).send().await.unwrap();
+    }
+    fra.share(&["ams"], json!({"template": {"bandwidthLimit": "16Ki"}}));
+    ams.share(&["fra"], json!({}));
+    ams.until_bucket(BUCKET, true).await;
+    ams.until_prints("status", &["the first copy"]).await;
+    ams.run("failover allow fra", 0).await;
+    fra.kill().await;
+
+    assert_contains(&ams.until_succeeds("failover confirm").await, &["the first copy", "--accept-incomplete"]);
+    assert_eq!(statuses(ams).await[0], 503);
+    ams.run("failover confirm --accept-incomplete", 0).await;
+    assert_eq!(statuses(ams).await[0], 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_site_that_is_behind_denies_no_key_even_after_its_peer_has_stopped() {
     let sites = Sites::start_as(&[Layout::OneProcess, Layout::SeparateRoles]).await;
     let [fra, ams] = sites.first();

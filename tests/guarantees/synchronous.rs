@@ -147,7 +147,7 @@ async fn a_restarted_site_does_not_claim_that_the_peer_has_its_acknowledged_writ
     let [fra, ams] = sites.pair();
     fra.spawn_all();
     // A new site lists nothing before it has heard its peer, unless an operator says so.
-    fra.until_succeeds("failover confirm").await;
+    fra.until_succeeds("failover confirm --accept-incomplete").await;
     fra.until_serving().await;
     fra.until_reason(|it| it.synchronous, "TooFewPeers").await;
     until_metric(fra, "rule_synchronous_degraded", "", 0).await;

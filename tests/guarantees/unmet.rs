@@ -30,7 +30,7 @@ async fn an_invalid_synchronous_rule_refuses_the_writes_under_its_prefix() {
     until_refused(fra, false).await;
     assert_eq!(status(fra.orders().put("wal/refused", &body).send().await), 503);
     // The peer never starts, so it cannot say that this site is new.
-    fra.until_succeeds("failover confirm").await;
+    fra.until_succeeds("failover confirm --accept-incomplete").await;
     assert!(fra.orders().keys("wal/refused").await.is_empty());
     fra.orders().write_object("other", &body).await;
     assert_eq!(status(fra.s3.get_bucket_replication().bucket(BUCKET).send().await), 404);

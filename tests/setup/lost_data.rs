@@ -141,7 +141,10 @@ async fn a_replacement_without_a_source_answers_once_an_operator_confirms_it() {
     fra.until_degraded("to get its data back, join a site").await;
     assert_eq!(status_of_get(&fra.s3, "photos", "cat").await, Some(503));
 
-    said(root, "failover confirm -s fra", 0);
+    assert!(said(root, "failover confirm -s fra", 64).contains("failover confirm --accept-incomplete"));
+    assert_eq!(status_of_get(&fra.s3, "photos", "cat").await, Some(503));
+
+    said(root, "failover confirm --accept-incomplete -s fra", 0);
     assert_eq!(first_final_status(&fra, "photos").await.unwrap(), 404);
     let probe = async || crate::harness::http::send(&fra.endpoint, "GET /_isthmus/health/write", "").await;
     until("the health URL passes", async || probe().await.is_ok_and(|response| response.status == 200)).await;

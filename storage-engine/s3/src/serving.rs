@@ -153,7 +153,7 @@ fn is_full(objects: &Objects) -> bool {
 }
 
 fn may_lack(objects: &Objects, bucket: &str) -> bool {
-    objects.reader.may_lack(bucket) || objects.coordinator.site_roles.may_lack(bucket, || false)
+    objects.reader.may_lack(bucket) || objects.coordinator.site_roles.is_behind(bucket)
 }
 
 fn site_behind_error() -> S3Error {
@@ -184,7 +184,8 @@ pub(crate) fn doubt_absence(objects: &Objects, bucket: &str, is_about_objects: b
     // The reader has already applied the gaps to a key.
     let is_absence = matches!(code, "NoSuchBucket" | "NoSuchKey" | "NoSuchVersion");
     let is_resyncing = || code == "NoSuchBucket" && objects.reader.may_lack(bucket) && objects.reader.is_incomplete();
-    let is_doubtful = is_absence && objects.coordinator.site_roles.may_lack(bucket, is_resyncing);
+    let roles = &objects.coordinator.site_roles;
+    let is_doubtful = is_absence && (roles.is_behind(bucket) || is_resyncing() && roles.has_group(bucket));
     is_doubtful.then(site_behind_error)
 }
 

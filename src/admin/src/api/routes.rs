@@ -476,8 +476,9 @@ fn failover() -> Vec<Route> {
             .optional::<String>("skip", "The buckets not to wait for, separated by commas.")
             .optional::<u64>("from_term", "Refuse the request in any other term."),
         Route::new(api::CONFIRM_ROLE, "ConfirmRole", &["admin:Failover"])
-            .about("Let this site serve clients with the role and the data that it has.")
-            .optional::<String>("group", GROUP),
+            .about("Let this site serve clients with the role that it has.")
+            .optional::<String>("group", GROUP)
+            .optional::<bool>("accept_incomplete", "Also stop waiting for data that the site has lost or not received yet."),
         Route::new(api::FORCE_FAILOVER, "ForceFailover", &["admin:Failover"])
             .about("Make this site active without the lost sites, whose last writes may be missing.")
             .required::<String>("lost", "All unreachable members, separated by commas.")

@@ -27,6 +27,7 @@ struct FailoverQuery {
     from_term: Option<u64>,
     lost: String,
     active_active: bool,
+    accept_incomplete: bool,
     site: Option<String>,
     target: Option<String>,
     exact: bool,
@@ -78,7 +79,9 @@ async fn switch(State(replicator): State<Arc<Replicator>>, Query(query): Query<F
 }
 
 async fn confirm(State(replicator): State<Arc<Replicator>>, Query(query): Query<FailoverQuery>) -> Response {
-    RouteGroup::Store.respond(isthmus_replicator::commands::confirm::confirm(&replicator, query.group()).await)
+    let confirming =
+        isthmus_replicator::commands::confirm::confirm(&replicator, query.group(), query.accept_incomplete);
+    RouteGroup::Store.respond(confirming.await)
 }
 
 async fn force(State(replicator): State<Arc<Replicator>>, Query(query): Query<FailoverQuery>) -> Response {

@@ -52,8 +52,15 @@ pub(crate) enum RoleCommand {
         #[command(flatten)]
         at: GroupAtSite,
     },
-    /// Let this site serve clients with the role and the data that it has, without waiting for its peers.
-    Confirm(GroupAtSite),
+    /// Let this site serve clients with the role that it has, without waiting for its peers.
+    Confirm {
+        /// Also stop waiting for data that the site has lost or not received yet. Listings then lack those objects, and a client
+        /// that mirrors the site deletes its copies.
+        #[arg(long)]
+        accept_incomplete: bool,
+        #[command(flatten)]
+        at: GroupAtSite,
+    },
     /// Withdraw this site's consent to switches.
     Deny(GroupAtSite),
     /// Make a peer, or this site, the only active site without losing a write.
@@ -142,8 +149,10 @@ impl RoleCommand {
                 let peers = find(&request, &group).await?.unwrap_or_default().peers.join(", ");
                 Ok(output::done(request.output, &format!("{peers} may switch the roles of group {group} ({place})")))
             }
-            Self::Confirm(GroupAtSite { group: GroupName { group }, request }) => {
-                let confirm = call(&request.socket, api::CONFIRM_ROLE).query(&[("group", &*group)]);
+            Self::Confirm { accept_incomplete, at: GroupAtSite { group: GroupName { group }, request } } => {
+                let mut query = vec![("group", &*group)];
+                query.extend(accept_incomplete.then_some(("accept_incomplete", "true")));
+                let confirm = call(&request.socket, api::CONFIRM_ROLE).query(&query);
                 let report: GroupReport = confirm.within(START_TIMEOUT).send().await?;
                 if report.group.is_empty() {
                     output::data_or(request.output, &report, || {

@@ -120,14 +120,38 @@ impl CompletenessCheck {
         self.is_awaited.load(Ordering::Relaxed).then(|| message.into())
     }
 
-    /// Returns a condition for each gap, and for each unfinished recovery from a peer that no gap names.
+    /// Returns a condition for each open gap, and for each unfinished recovery from a peer that no open gap names.
     pub fn conditions(&self) -> Vec<Condition> {
-        let mut open = self.open.lock().clone();
-        if open.iter().any(Gap::brings_old_versions) {
-            // A command that waits for a recovery returns a moment before the store has closed its gap.
-            let running = self.resync.gaps();
-            open.retain(|gap| !gap.brings_old_versions() || running.contains(gap));
+        let running = self.resync.gaps();
+        let mut all = self.open_conditions(&running);
+
+        // An operator may have accepted a recovery's gap, and some stores save none.
+        for gap in running.iter().filter(|gap| !gap.source.is_empty()) {
+            let peer = self.peer_name(&gap.source);
+            let resource = format!("Peer/{peer}");
+            if all.iter().all(|it| it.resource != resource) {
+                all.push(Condition::new(&resource, Code::NotRecovered, decide::describe_recovery(gap, &peer)));
+            }
         }
+
+        let mut others = self.resync.pending_fetches();
+        others.retain(|other| all.iter().all(|it| it.resource != other.resource));
+        all.extend(others);
+        all
+    }
+
+    /// Describes the gaps that stay open until their sources have delivered, or until an operator accepts them.
+    pub fn awaited(&self) -> Vec<String> {
+        let open = self.open_conditions(&self.resync.gaps());
+        open.into_iter().filter(|it| it.code() != Code::Starting).map(|it| it.message).collect()
+    }
+
+    /// Returns a condition for each open gap. `running` are the gaps of the recoveries that have not ended.
+    fn open_conditions(&self, running: &[Gap]) -> Vec<Condition> {
+        // A command that waits for a recovery returns a moment before the store has closed its gap.
+        let mut open = self.open.lock().clone();
+        open.retain(|gap| !gap.brings_old_versions() || running.contains(gap));
+
         let has_named_source = open.iter().any(|gap| gap.cause != Cause::Lost || !gap.source.is_empty());
         let mut all = Vec::new();
         for gap in &open {
@@ -149,10 +173,6 @@ impl CompletenessCheck {
                 all.push(condition);
             }
         }
-
-        let mut others = self.resync.conditions();
-        others.retain(|other| all.iter().all(|it| it.resource != other.resource));
-        all.extend(others);
         all
     }
 

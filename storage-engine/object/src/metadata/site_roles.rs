@@ -175,11 +175,19 @@ impl FailoverRoles {
         all
     }
 
-    /// Whether a bucket is in a group of which this site knows that it lacks writes.
-    pub fn may_lack(&self, bucket: &str, is_resyncing: impl Fn() -> bool) -> bool {
+    /// Whether a bucket is in a group whose latest writes or roles this site may not have. Lost data is a gap instead.
+    pub fn is_behind(&self, bucket: &str) -> bool {
+        self.has_group_where(bucket, |it| it.is_behind() || it.awaits_last_writes(self.storage.now_millis()))
+    }
+
+    /// Whether a bucket is in a group that is in use.
+    pub fn has_group(&self, bucket: &str) -> bool {
+        self.has_group_where(bucket, |_| true)
+    }
+
+    fn has_group_where(&self, bucket: &str, holds: impl Fn(&Saved) -> bool) -> bool {
         let saved = self.saved.borrow();
-        let mut groups = saved.iter().flat_map(BTreeMap::values).filter(|it| it.group.is_in_use() && it.covers(bucket));
-        groups.any(|it| it.may_lack(is_resyncing()) || it.awaits_last_writes(self.storage.now_millis()))
+        saved.iter().flat_map(BTreeMap::values).any(|it| it.group.is_in_use() && it.covers(bucket) && holds(it))
     }
 
     /// Returns the role for a bucket or, with `None`, that of the group which includes `*`.

@@ -12,7 +12,7 @@ pub struct Local {
     pub confirms_start: bool,
     /// The members that had a backlog for this site when it came back, and have not delivered it yet.
     pub owing: BTreeSet<String>,
-    /// The data loss despite which an operator has let the site list its buckets.
+    /// The data loss despite which a store of release 0.4.0 lists its buckets. This release goes by its gaps.
     pub accepted_loss: Option<u64>,
     /// The ID of a switch of this site, and the buckets that it does not wait for.
     pub skipped: (u64, BTreeSet<String>),

@@ -159,22 +159,36 @@ pub(super) fn confirm(saved: &Gaps) -> Gaps {
     next
 }
 
+/// Says how a resync or a restore from `peer` can end. That still matters after an operator has accepted its gap.
+pub(super) fn describe_recovery(gap: &Gap, peer: &str) -> String {
+    if gap.cause == Cause::Restore {
+        return format!(
+            "this site has not got back everything from its copy at {peer}; run `isthmus peer restore {peer}`"
+        );
+    }
+    format!(
+        "the resync cannot end until {peer} returns, so start it if you can; if that site is permanently lost, run \
+         `isthmus peer remove {peer}`"
+    )
+}
+
 /// Says what a gap waits for, and which command ends it. `peer` is the name by which commands know its source.
 pub(super) fn describe(gap: &Gap, peer: &str) -> String {
-    let confirm = "run `isthmus failover confirm`";
-    let remove = format!("if that site is permanently lost, run `isthmus peer remove {peer}`");
+    let confirm = "run `isthmus failover confirm --accept-incomplete`";
     let what = match gap.cause {
         Cause::Lost if peer.is_empty() => {
             format!("the resync has not ended; wait for it, or if clients cannot wait, {confirm}")
         }
-        Cause::Lost => format!("the resync cannot end until {peer} returns, so start it if you can; {remove}"),
+        Cause::Lost => describe_recovery(gap, peer),
         Cause::NoSource => format!(
             "this site replaces a lost one; to get its data back, join a site that has it, or if there is none, {confirm}"
         ),
-        Cause::Restore => format!(
-            "this site has not got back everything from its copy at {peer}; run `isthmus peer restore {peer}`, or if that \
-             copy is gone, or to serve what has arrived, {confirm}"
-        ),
+        Cause::Restore => {
+            format!(
+                "{}, or if that copy is gone, or to serve what has arrived, {confirm}",
+                describe_recovery(gap, peer)
+            )
+        }
         Cause::Unheard => format!(
             "this site started on empty drives, and {peer} has not said whether it holds earlier data; if it holds none \
              or is lost, {confirm}"

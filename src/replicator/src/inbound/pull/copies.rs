@@ -54,11 +54,6 @@ impl Site {
         pull::copies(&self.links.applied(), &self.name).next().is_some()
     }
 
-    /// Lists the external targets from which a restore has begun and is not complete.
-    pub(super) fn unfinished_copies(&self) -> BTreeSet<String> {
-        self.targets_where(|_, [begun, complete]| complete < begun)
-    }
-
     /// Returns a gap for each copy of a bucket from which a restore has begun and is not complete.
     pub(super) fn restore_gaps(&self) -> Vec<Gap> {
         let set = self.links.applied();

@@ -30,7 +30,8 @@ const NO_LOSS: u64 = 1;
 const BUCKETS_AT_ONCE: usize = 8;
 /// What a site that replaces a lost one reports that it is waiting for, until it has a peer.
 const NO_PEER: &str = "replication with a site that has the data; join one, or add the Peer and the rules of a cloud copy \
-                       and run `isthmus peer restore PEER`; if there is neither, run `isthmus failover confirm`";
+                       and run `isthmus peer restore PEER`; if there is neither, run \
+                       `isthmus failover confirm --accept-incomplete`";
 
 /// When and why each fetch last failed, by the fetch's name in the journal.
 type Failures = BTreeMap<String, (Instant, String)>;
@@ -61,8 +62,9 @@ impl Resync {
         Resync { refill: fetcher.site.comparer.refill.clone(), fetcher, requests, incomplete: Mutex::default() }
     }
 
-    /// Returns the conditions that degrade the site, besides the resync itself.
-    pub fn conditions(&self) -> Vec<Condition> {
+    /// Describes the fetches that degrade the site without making it incomplete: from an archive, which may have more than the
+    /// other peers, and of this site's own versions after a new binding.
+    pub fn pending_fetches(&self) -> Vec<Condition> {
         let condition = |peer: &str, message| Condition::new(&format!("Peer/{peer}"), Code::NotRecovered, message);
         let mut all = Vec::from_iter(self.requests.unrestored_archives().iter().map(|peer| {
             condition(
@@ -72,19 +74,9 @@ impl Resync {
                 ),
             )
         }));
-        all.extend(self.fetcher.site.unfinished_copies().union(&self.needed_copies()).map(|peer| {
-            let remedy = format!("run `isthmus peer restore {peer}`");
-            condition(peer, format!("this site has not got back everything from its copy at {peer}; {remedy}"))
-        }));
         all.extend(self.incomplete.lock().values().map(|Source { peer, bucket, .. }| {
             condition(peer, format!("bucket {bucket} is getting this site's own versions back from {peer}"))
         }));
-        if self.refill.open_loss().is_some() {
-            all.extend(self.unreachable_senders().iter().map(|peer| {
-                let remedy = format!("if that site is permanently lost, run `isthmus peer remove {peer}`");
-                condition(peer, format!("the resync cannot end until {peer} returns; {remedy}"))
-            }));
-        }
         all
     }
 

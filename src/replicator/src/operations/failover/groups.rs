@@ -557,7 +557,7 @@ impl Groups {
                 declared: declared.iter().find(|group| group.name == name),
                 fenceless: self.fenceless(&own),
                 of_store,
-                is_resyncing: self.refill.open_loss().is_some(),
+                is_resyncing: self.refill.refuses_clients(),
                 now: self.clock.now_millis(),
             };
             let mut report = facts.report(&self.known.borrow());

@@ -140,16 +140,18 @@ pub(super) fn obstacle_to_serving(
 /// If this site is waiting for missing writes, returns a message that says so and names the command to serve without them.
 pub(super) fn confirmable(name: &str, own: &Group, local: &Local, is_resyncing: bool) -> Option<String> {
     let awaited = local.awaited(own).join(", ");
-    let what = if !awaited.is_empty() {
-        format!(
+    let (what, command) = if !awaited.is_empty() {
+        let what = format!(
             "lacks writes of {awaited}, so listings and reads of missing keys get 503; to serve without those writes"
-        )
-    } else if is_resyncing && local.accepted_loss != Some(own.loss) {
-        "is resyncing, so listings get 503; wait for that to end, or to allow incomplete ones".to_owned()
+        );
+        (what, "isthmus failover confirm")
+    } else if is_resyncing {
+        let what = "is resyncing, so listings get 503; wait for that to end, or to allow incomplete ones";
+        (what.to_owned(), "isthmus failover confirm --accept-incomplete")
     } else {
         return None;
     };
-    Some(format!("this site {what}, run `{}`", for_group("isthmus failover confirm", name)))
+    Some(format!("this site {what}, run `{}`", for_group(command, name)))
 }
 
 /// Returns advice on how a switch to `to` can continue although `site` is unreachable.

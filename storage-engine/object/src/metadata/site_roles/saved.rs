@@ -115,11 +115,10 @@ impl Saved {
     }
 
     /// Whether the site knows that it lacks writes, or cannot rule that out.
-    pub fn may_lack(&self, is_resyncing: bool) -> bool {
-        let lacks_lost_data = is_resyncing && self.local.accepted_loss != Some(self.group.loss);
+    pub fn is_behind(&self) -> bool {
         let lacks_backlog = !self.local.awaited(&self.group).is_empty();
         let may_be_replaced = self.confirms_start() && self.doubts_active_role();
-        lacks_lost_data || lacks_backlog || may_be_replaced || self.in_force().is_reconciling()
+        lacks_backlog || may_be_replaced || self.in_force().is_reconciling()
     }
 
     /// Whether a switch to this site has turned the clients away from another one, whose last writes may not be here yet.

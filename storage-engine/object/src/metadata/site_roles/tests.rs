@@ -281,18 +281,18 @@ async fn the_return_of_a_lost_site_does_not_stop_the_listings_of_the_survivor() 
         let roles = FailoverRoles::over(Box::new(Drives::default()));
         let step = async |event| roles.execute(Request::Step { group: "site".into(), event }).await.unwrap();
         let owe = async || roles.amend(Amendment::Owing([("fra".into(), true)].into())).await.unwrap();
-        let may_lack = || roles.may_lack("orders", || false);
+        let is_behind = || roles.is_behind("orders");
         let buckets = Patterns { include: ["*".into()].into(), ..Patterns::default() };
         step(Event::Configure { consent: Consent { peers: ["fra".into()].into(), buckets }, is_new: true, loss: 0 })
             .await;
         owe().await;
-        assert!(may_lack());
+        assert!(is_behind());
         step(Event::Force { lost: [("fra".into(), None)].into(), is_shared, feed_end: None }).await;
-        assert!(!may_lack());
+        assert!(!is_behind());
         step(Event::Returned { site: "fra".into(), at: 2 }).await;
-        assert!(!may_lack());
+        assert!(!is_behind());
         owe().await;
-        assert_eq!(may_lack(), is_shared, "only a site that takes writes can have a new backlog");
+        assert_eq!(is_behind(), is_shared, "only a site that takes writes can have a new backlog");
     }
 }
 
@@ -327,12 +327,12 @@ async fn a_site_lists_as_soon_as_a_switch_has_made_it_active() {
     roles.amend(Amendment::Owing([("fra".into(), true)].into())).await.unwrap();
     step(Event::Start(Plan { to: Some("ams".into()), timeout_millis: 1000, ..Plan::default() })).await;
     for _ in 0..2 {
-        assert!(roles.may_lack("orders", || false));
+        assert!(roles.is_behind("orders"));
         let switch = roles.group("site").unwrap().switch.unwrap();
         let ready = switch.voters.iter().map(|site| (site.clone(), switch.clone())).collect();
         step(Event::Votes { ready, waits_for: None }).await;
     }
-    assert!(!roles.may_lack("orders", || false));
+    assert!(!roles.is_behind("orders"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -353,9 +353,9 @@ async fn the_target_of_a_switch_holds_reads_and_reports_nothing_absent_until_it_
     let start = || Event::Start(Plan { to: Some("ams".into()), timeout_millis: 30_000, ..Plan::default() });
 
     apply(&roles, "site", start()).await;
-    assert!(!roles.may_lack("orders", || false), "the other site still has its clients");
+    assert!(!roles.is_behind("orders"), "the other site still has its clients");
     vote().await;
-    assert!(!roles.serves_reads() && roles.may_lack("orders", || false));
+    assert!(!roles.serves_reads() && roles.is_behind("orders"));
     assert_eq!((held_seconds("orders").await, held_seconds("logs").await), (5, 0));
 
     let commit = async {
@@ -363,12 +363,12 @@ async fn the_target_of_a_switch_holds_reads_and_reports_nothing_absent_until_it_
         vote().await;
     };
     assert_eq!(tokio::join!(held_seconds("orders"), commit).0, 2);
-    assert!(!roles.may_lack("orders", || false));
+    assert!(!roles.is_behind("orders"));
 
     // A site that is the only writer already has every write.
     apply(&roles, "site", start()).await;
     vote().await;
-    assert!(!roles.may_lack("orders", || false));
+    assert!(!roles.is_behind("orders"));
 }
 
 /// A model of the network around the store of `ams`, in which `fra` may force a failover during any long pause.
