@@ -172,6 +172,21 @@ async fn writes_to_a_replaced_store_that_did_not_wait_are_replicated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_replaced_store_waits_for_its_replicator_without_an_option() {
+    let sites = Sites::start("store --create-drive-directories").await;
+    sites.replicator().signal("-STOP").await;
+    sites.store().kill().await;
+    DRIVES.iter().for_each(|drive| fs::remove_dir_all(sites.a.dir.join(drive)).unwrap());
+    sites.store().spawn_with(&["--new-store"]);
+    sites.until_readiness(503).await;
+    assert_eq!((sites.read("old/001").await, put(&sites.a.s3, "refused", 1).await.len()), (503, 0));
+
+    sites.replicator().signal("-CONT").await;
+    sites.until_readable("old/001").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "release: several resyncs"]
 async fn a_resync_survives_the_loss_of_the_journal_and_ends_despite_a_restart() {
     let sites = Sites::start(IN_POD).await;

@@ -80,8 +80,8 @@ struct ApiFile {
     listen: String,
     /// Directory with the store's certificate (`tls.crt`, `tls.key`) and the CA of client certificates (`ca.crt`).
     tls_dir: PathBuf,
-    /// URI SANs of the client certificates to accept, such as `spiffe://example.org/site/fra/replicator`.
-    #[schemars(length(min = 1))]
+    /// URI SANs of the client certificates to accept, such as `spiffe://example.org/site/fra/replicator`. An empty list
+    /// says that the store has no replicator, so that it never waits for one on empty drives.
     clients: Vec<String>,
 }
 

@@ -50,8 +50,12 @@ fn serve_boxed(
     file: &Path,
     mut settings: config::Store,
     new_store: bool,
-    options: OpenOptions,
+    mut options: OpenOptions,
 ) -> futures::future::BoxFuture<'_, Result<(), Failed>> {
+    let has_replicator = !settings.api.clients.is_empty();
+    let marker = StartMarker::beside(file, &settings.origin);
+    options.wait_for_replicator |= has_replicator && marker.may_replace_a_store(new_store);
+
     match settings.cluster.take() {
         Some(cluster) => Box::pin(node::serve(file, settings, cluster, new_store, options)),
         None => Box::pin(serve(file, settings, new_store, options)),
@@ -62,20 +66,13 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
     let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let marker = StartMarker::beside(file, &settings.origin);
-    let had_marker = marker.exists();
-    settings.store.had_store = had_marker && !new_store;
+    settings.store.had_store = marker.exists() && !new_store;
     let private_files = PrivateFiles::prepare(Some(&settings.store), None).with_secret(&settings.api.files.key);
     storage_drive::index::home::place_in(settings.index_dir.clone());
     let open = Box::pin(StoreNode::open_with(&settings.store, clock, Origin::new(&settings.origin), options));
     let node = super::opening::with_probes(settings.admin_listen, open).await;
     let node = node.context("cannot open the store").map_err(Configuration)?;
     marker.write(options);
-
-    // Only a new marker shows that empty drives are those of a new store. Otherwise the replicator must decide.
-    let may_replace_a_store = had_marker || !marker.exists();
-    if may_replace_a_store && !options.wait_for_replicator {
-        node.objects().completeness.expect_check().await;
-    }
     private_files.restrict();
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Store)));
     super::apply_file(&node, file, settings.minio_compatibility).await;
@@ -125,6 +122,19 @@ impl StartMarker {
 
     fn exists(&self) -> bool {
         std::fs::read_to_string(&self.path).is_ok_and(|text| text == self.text)
+    }
+
+    /// Whether empty drives may be those of a store that has lost its data. Only a replicator can then tell.
+    fn may_replace_a_store(&self, new_store: bool) -> bool {
+        if self.exists() {
+            return new_store;
+        }
+
+        // A missing marker proves nothing if no earlier start could have written one, as in a pod.
+        let probe = self.path.with_added_extension("probe");
+        let is_writable = durable::write_output(&probe, &self.text, durable::ORDINARY).is_ok();
+        _ = std::fs::remove_file(&probe);
+        !is_writable
     }
 
     fn write(&self, options: OpenOptions) {
@@ -200,4 +210,23 @@ async fn readyz(State(admin): State<Arc<AdminState>>) -> impl IntoResponse {
 
 async fn scrape(State(admin): State<Arc<AdminState>>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics::text(&[&admin.registry]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_marker_that_could_exist_and_does_not_shows_a_first_start() {
+        let dir = tempfile::tempdir().unwrap();
+        let marker = StartMarker::beside(&dir.path().join("store.yaml"), "fra");
+        assert!(!marker.may_replace_a_store(false));
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+
+        marker.write(OpenOptions::default());
+        assert_eq!([false, true].map(|new_store| marker.may_replace_a_store(new_store)), [false, true]);
+
+        let unwritable = StartMarker::beside(&marker.path.join("store.yaml"), "fra");
+        assert!(unwritable.may_replace_a_store(false));
+    }
 }

@@ -141,11 +141,15 @@ impl CompletenessState {
             let state = saved.content.fields.get(FIELD).and_then(|text| serde_json::from_str(text).ok());
             let state = state.unwrap_or(Completeness::Unchecked);
             let gaps = saved.content.fields.get(GAPS_FIELD).and_then(|text| serde_json::from_str(text).ok());
-            self.publish_gaps(gaps.unwrap_or(Gaps { is_new: state == Completeness::Unchecked, ..Gaps::default() }));
-            self.publish_completeness(match state {
-                Completeness::Unchecked if !waits => Completeness::Complete,
-                state => state,
-            });
+            let mut gaps = gaps.unwrap_or(Gaps { is_new: state == Completeness::Unchecked, ..Gaps::default() });
+
+            // A restart that no longer waits does not replace the check.
+            let stops_waiting = state == Completeness::Unchecked && !waits;
+            if stops_waiting {
+                gaps.open.insert(Gap::of_site(Cause::Unchecked, "", 0));
+            }
+            self.publish_gaps(gaps);
+            self.publish_completeness(if stops_waiting { Completeness::Complete } else { state });
         } else {
             let is_empty = self.system.is_empty().await?;
             let gaps = Gaps { is_new: is_empty, ..Gaps::default() };
@@ -252,6 +256,19 @@ mod tests {
 
         let restarted = Objects::new(store.sets.drives(), 0, Arc::new(SystemClock), Origin::new("fra"));
         restarted.completeness.track_completeness().await.unwrap();
+        assert!(restarted.reader.may_lack("logs"));
+    }
+
+    #[tokio::test]
+    async fn a_store_that_stops_waiting_before_its_check_may_be_incomplete() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = empty_store(&dir, "new");
+        store.completeness.track_completeness().await.unwrap();
+
+        let restarted = Objects::new(store.sets.drives(), 0, Arc::new(SystemClock), Origin::new("fra"));
+        restarted.completeness.trust_empty_drives();
+        restarted.completeness.track_completeness().await.unwrap();
+        assert_eq!(restarted.completeness.current(), Some(Complete));
         assert!(restarted.reader.may_lack("logs"));
     }
 
