@@ -111,8 +111,10 @@ async fn replication_to_a_standby_cannot_be_stopped_unnoticed() {
         assert_contains(&refusal, &["ams is a standby of fra", "isthmus failover active-active"]);
         site.run_failing(&format!("peer remove {peer}")).await;
         assert_contains(&site.run_failing("replicate --all --exclude * --no-wait").await, &["ams is a standby of fra"]);
-        let refusal = site.run_failing(&format!("replicate --all --exclude {BUCKET} --no-wait")).await;
-        assert_contains(&refusal, &["ams is a standby of fra", "isthmus failover active-active"]);
+        for excluded in [BUCKET, "future", "future-*"] {
+            let refusal = site.run_failing(&format!("replicate --all --exclude {excluded} --no-wait")).await;
+            assert_contains(&refusal, &["ams is a standby of fra", "isthmus failover active-active"]);
+        }
     }
     fra.put(BUCKET, "second").await;
     ams.until_has(BUCKET, "second").await;
@@ -136,6 +138,11 @@ async fn a_standby_reports_that_the_active_site_has_suspended_its_only_rule() {
     sites.switch(fra, "fra").await;
     until_role(ams, "standby").await;
     assert_contains(&ams.run_failing("peer revoke fra orders").await, &["ams is a standby of fra"]);
+    let refusal = fra.run_failing("rule remove orders").await;
+    assert_contains(&refusal, &["ams is a standby of fra", "isthmus failover active-active"]);
+    fra.put(BUCKET, "still-sent").await;
+    ams.until_has(BUCKET, "still-sent").await;
+
     fra.run("rule suspend orders", 0).await;
     ams.until_exits("failover status", 1, "stopped or suspended at fra").await;
     fra.run("rule resume orders", 0).await;

@@ -40,6 +40,19 @@ impl Roles {
         })
     }
 
+    /// Returns the names and patterns in the group that `current` shares with a Peer, and `planned` does not.
+    fn entries_left_out(&self, current: &[SiteGroup], planned: &[SiteGroup], peer: &str) -> Vec<String> {
+        let selects =
+            |resources: &[SiteGroup], entry: &str| resources.iter().any(|it| it.has(peer) && it.selects(entry));
+
+        // Two entries match no common name, or one matches all that the other does. So an entry can stand for its names.
+        let mut entries = Vec::from_iter(self.own.buckets().include.iter().cloned());
+        entries.extend(current.iter().flat_map(|it| it.spec.buckets.include.iter().cloned()));
+        entries.extend(planned.iter().flat_map(|it| it.spec.buckets.exclude.iter().cloned()));
+        entries.retain(|it| self.own.buckets().contains(it) && selects(current, it) && !selects(planned, it));
+        entries
+    }
+
     fn overlaps(&self, include: &[String], exclude: &[String]) -> bool {
         let [include, exclude] = [include, exclude].map(|list| list.iter().cloned().collect());
         Patterns { include, exclude }.overlaps(self.own.buckets())
@@ -126,6 +139,19 @@ pub(super) async fn check_selection(local: &LocalSite, planned: &[SiteGroup]) ->
             let Some(roles) = groups.iter().find(fences) else { continue };
             if is_left_out && !is_deleted(local, bucket).await {
                 return Err(roles.refusal(site, is_up(local, site)));
+            }
+        }
+
+        // A bucket that is created later would be fenced at the standby too.
+        for roles in &groups {
+            if !roles.is_fed_between(site) || !roles.is_fed_by(&current, peer) {
+                continue;
+            }
+            for entry in roles.entries_left_out(&current, planned, peer) {
+                let has_link = links.iter().any(|link| link.peer == *peer && link.bucket == entry);
+                if entry.ends_with('*') || !has_link && is_deleted(local, &entry).await {
+                    return Err(roles.refusal(site, is_up(local, site)));
+                }
             }
         }
     }
