@@ -542,13 +542,14 @@ impl Replicator {
         let consistency = self.status.consistency(&links);
         let passes = [self.health.passes.get().unwrap_or_default(), self.links.turns.passes.list()].concat();
         let journal_failure = self.links.journal_failure().or_else(|| self.health.journal_failure.get());
+        let failover_groups = self.failover.reports();
         let conditions = [
             Vec::from_iter(starting),
             self.health.crashes(&self.site),
             self.health.overdue(&self.site, &passes, now),
             self.members.report().conditions(),
             of_group,
-            self.failover.reports().iter().flat_map(|group| group.conditions()).collect(),
+            failover_groups.iter().flat_map(|group| group.conditions()).collect(),
             self.protection.conditions(),
             self.completeness.conditions(),
             self.received.conditions(&links),
@@ -557,7 +558,8 @@ impl Replicator {
             consistency.iter().flat_map(|it| [it.condition(), it.window_condition()]).flatten().collect(),
             journal_failure.iter().map(|failure| failure.condition(&self.site)).collect(),
         ];
-        let guarantees = self.coordination.reports();
+        let mut guarantees = self.coordination.reports();
+        guarantees.iter_mut().for_each(|it| it.apply_roles(&failover_groups));
         let snapshot = self.rules.borrow();
         let mut unneeded_consumers =
             operations::consumers::unneeded(&snapshot, self.health.consumers.get().unwrap_or_default());

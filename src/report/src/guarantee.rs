@@ -1,4 +1,5 @@
 //! The state of a rule's `conditionalWrites` and `synchronous` options, derived from what the store reports.
+use crate::failover::{GroupReport, Role};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -39,6 +40,21 @@ pub struct OptionState {
 }
 
 impl GuaranteeReport {
+    /// Reports conditional writes as failing while the site's role for the bucket is not confirmed, because it refuses all writes.
+    pub fn apply_roles(&mut self, groups: &[GroupReport]) {
+        let unconfirmed = groups.iter().find(|it| it.role == Role::Unconfirmed && it.has_bucket(&self.bucket));
+        if let Some(GroupReport { group, .. }) = unconfirmed
+            && let Some(state) = &mut self.conditional_writes
+            && state.works == Some(true)
+        {
+            let message = format!(
+                "conditional writes get 503: this site's role in failover group {group} is not confirmed; see \
+                 `isthmus failover status`"
+            );
+            *state = OptionState::new(false, "WaitingForSites", message);
+        }
+    }
+
     /// The rule's options with their states. Each is named by its Kubernetes condition type.
     pub fn options(&self) -> impl Iterator<Item = (&'static str, &OptionState)> {
         let all = [("ConditionalWrites", &self.conditional_writes), ("Synchronous", &self.synchronous)];
@@ -210,6 +226,19 @@ pub struct MovedRole {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn conditional_writes_are_not_available_while_the_role_for_their_bucket_is_unconfirmed() {
+        let works = |role, include: &str| {
+            let conditional_writes = Some(OptionState::new(true, AVAILABLE, String::new()));
+            let mut report =
+                GuaranteeReport { bucket: "logs".into(), conditional_writes, ..GuaranteeReport::default() };
+            report.apply_roles(&[GroupReport { role, include: vec![include.into()], ..GroupReport::default() }]);
+            report.conditional_writes.unwrap().works
+        };
+        assert_eq!(works(Role::Unconfirmed, "*"), Some(false));
+        assert_eq!([works(Role::Unconfirmed, "orders"), works(Role::Active, "*")], [Some(true); 2]);
+    }
 
     #[test]
     fn a_synchronous_rule_with_enough_links_is_available_only_if_nothing_is_in_doubt() {
