@@ -129,6 +129,17 @@ await run({
     await until("ams takes writes", () => takesWrites(ams));
   },
 
+  async "a site that has withdrawn its consent is not made a standby"() {
+    await ams.go("/failover");
+    await ams.confirm("Withdraw consent");
+    await ams.sees("This site has withdrawn its consent.");
+    const refused = await fra.send("POST", "/failover/switch", { group: "site", to: "fra" });
+    assert.match(await refused.text(), /isthmus failover allow/);
+    await ams.go("/failover");
+    await ams.confirm("Allow failovers");
+    await until("ams takes writes", async () => (await fetch(`${ams.site.s3}/_isthmus/health/write`)).ok);
+  },
+
   async "a conflict is resolved by restoring the older version"() {
     for (const visitor of [fra, ams]) {
       await visitor.open("Replication");

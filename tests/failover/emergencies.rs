@@ -65,6 +65,30 @@ async fn a_restarted_site_waits_for_a_confirmation_while_the_standby_serves_read
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn a_read_only_store_serves_reads_once_its_role_is_confirmed() {
+    let sites = Sites::write(&[Layout::OneProcess; 2]).await;
+    let [fra, ams] = sites.first();
+    let drives = ["drives/0", "drives/1", "drives/2", "drives/3"];
+    drives.iter().for_each(|drive| std::fs::create_dir_all(fra.dir.join(drive)).unwrap());
+    crate::fields::patch(fra, "site.yaml", json!({"store": {"drives": drives}}));
+    sites.connect_all().await;
+    tokio::join!(fra.start(), ams.start());
+    sites.replicate_all().await;
+    prepare(fra, ams, "").await;
+    sites.switch(fra, "fra").await;
+
+    ams.kill().await;
+    assert!(fra.stop().await.success());
+    drives[2..].iter().for_each(|drive| std::fs::remove_dir_all(fra.dir.join(drive)).unwrap());
+    fra.start().await;
+    assert_eq!(statuses(fra).await, [503, 503, 503]);
+
+    assert_contains(&fra.until_succeeds("failover confirm").await, &["CONFIRMED", "is not saved yet"]);
+    assert_eq!(statuses(fra).await, [200, 200, 404]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn confirming_a_role_does_not_accept_an_unfinished_first_copy() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();
