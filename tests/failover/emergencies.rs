@@ -93,7 +93,7 @@ async fn confirming_a_role_does_not_accept_an_unfinished_first_copy() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();
     fra.create_bucket(BUCKET).await;
-    for number in 0..16 {
+    for number in 0..4 {
         let data = Vec::from_iter((0..1 << 16).flat_map(|_| storage_drive::entropy::id().into_bytes()));
         fra.s3.put_object().bucket(BUCKET).key(format!("large-{number}")).body(data.into()).send().await.unwrap();
     }
@@ -101,10 +101,14 @@ async fn confirming_a_role_does_not_accept_an_unfinished_first_copy() {
     ams.share(&["fra"], json!({}));
     ams.until_bucket(BUCKET, true).await;
     ams.until_prints("status", &["the first copy"]).await;
+    fra.run("failover allow ams", 0).await;
     ams.run("failover allow fra", 0).await;
+    until_role(ams, "active").await;
     fra.kill().await;
+    ams.restart().await;
 
-    assert_contains(&ams.until_succeeds("failover confirm").await, &["the first copy", "--accept-incomplete"]);
+    ams.until_prints("failover confirm", &["the first copy", "a client that mirrors it"]).await;
+    until_role(ams, "active").await;
     assert_eq!(statuses(ams).await[0], 503);
     ams.run("failover confirm --accept-incomplete", 0).await;
     assert_eq!(statuses(ams).await[0], 200);

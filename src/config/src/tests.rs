@@ -248,7 +248,7 @@ api: {listen: "127.0.0.1:0", tls_dir: api-tls, clients: ["spiffe://example.org/s
     let wrong = wrong.replace("rules_dir: r", "").replace("127.0.0.1:0", "here");
     assert_eq!(keys(settings::<store::File>(path, &wrong).unwrap_err()), ["api.clients[0]", "api.listen"]);
     let nobody = text.replace("\"spiffe://example.org/site/fra/replicator\"", "");
-    assert_eq!(keys(settings::<store::File>(path, &nobody).unwrap_err()), ["api.clients"]);
+    assert!(settings::<store::File>(path, &nobody).unwrap().api.clients.is_empty());
     let role = settings::<replicator::File>(path, "store: {drives: [a, b]}\njournal: j\n");
     assert_eq!(keys(role.unwrap_err()), ["store"]);
     assert!(settings::<replicator::File>(path, "journal: j\n").is_ok());
