@@ -101,7 +101,7 @@ kill-again seed test:
     SEED={{seed}} cargo test --workspace --locked --test system {{test}} -- --include-ignored --nocapture
 
 # Compare real sites with a model through cuts, wipes, restores and months: `just recovery 1-50`, `just recovery 21 --way rules --keep`.
-recovery *ARGS="1-8 10 12 13 15 17 19":
+recovery *ARGS="1-8 10 12-15 17 19 27 29":
     .ci/install clients
     cargo build --locked
     e2e/recovery/run.sh "${CARGO_TARGET_DIR:-target}/debug/isthmus" {{ARGS}}

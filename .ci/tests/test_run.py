@@ -115,18 +115,20 @@ class Run(unittest.TestCase):
     def test_the_recovery_seeds_take_turns_and_one_that_fails_is_repeated(self) -> None:
         self.assertIn("LEFT OUT: the recovery seeds", self.ci("recovery", code=1, FAILING="run.sh"))
         failed, passed = self.calls("run.sh"), []
-        for _ in range(14):
+        for _ in range(17):
             self.ci("recovery")
             passed += self.calls("run.sh")
         self.assertEqual(passed[:1], failed)
-        self.assertCountEqual([int(call.split()[1]) for call in passed], [*range(1, 9), 10, 12, 13, 15, 17, 19])
+        seeds = [*range(1, 9), 10, *range(12, 16), 17, 19, 27, 29]
+        self.assertCountEqual([int(call.split()[1]) for call in passed], seeds)
 
     def test_all_leaves_nothing_out(self) -> None:
         summary = self.ci("--all")
         self.assertNotIn("LEFT OUT", summary)
         self.assertIn("Ran 3 of 3 slow tests, with 3 selected ones.", summary)
         jobs = f"--jobs {len(os.sched_getaffinity(0))}"
-        self.assertEqual(self.calls("run.sh"), [f"target/debug/isthmus 1 2 6 3 4 8 5 7 10 13 15 12 17 19 {jobs}"])
+        recovery_seeds = "1 2 6 3 4 8 5 7 10 13 15 12 17 19 14 27 29"
+        self.assertEqual(self.calls("run.sh"), [f"target/debug/isthmus {recovery_seeds} {jobs}"])
         outage_seeds = " ".join(map(str, range(1, 27)))
         self.assertEqual(self.calls("outages.sh"), [f"target/debug/isthmus {outage_seeds} {jobs}"])
 

@@ -12,6 +12,8 @@ from harness.process import run
 
 HOUR = 3600
 DAY = 24 * HOUR
+# How many real seconds pass for each one that `hurry` adds.
+HURRIED_SECOND = 0.1
 # The fields of `struct offsets` in clock.c.
 WALL, MONOTONIC = range(2)
 
@@ -47,6 +49,9 @@ class Clock:
     def now(self) -> float:
         return time.time() + self._offsets[WALL]
 
+    def now_at(self, site: str) -> float:
+        return time.time() + self._of_sites[site][WALL]
+
     def date(self) -> datetime:
         return datetime.fromtimestamp(self.now(), UTC)
 
@@ -64,6 +69,12 @@ class Clock:
             time.sleep(1)
         else:
             self._move(WALL, 1)
+
+    def hurry(self, seconds: int) -> None:
+        """Moves the date in steps, because a member of a failover group takes a jump of 5 s for a pause."""
+        for _ in range(seconds):
+            self.pause()
+            time.sleep(HURRIED_SECOND)
 
     def skip_days(self, days: int) -> None:
         """Ends at 01:00 UTC, so that midnight never passes by itself, and a seed's days do not depend on its speed."""

@@ -5,7 +5,7 @@ from typing import Any
 
 from harness.expect import expect, log
 
-from . import checks, clients, group, lifecycle, obstacles, own, past, sight, views
+from . import checks, clients, group, interruptions, lifecycle, own, past, sight, views
 from .clients import EXPIRING, PHOTOS
 from .model import WINDOW_DAYS
 from .own import own_bucket
@@ -67,7 +67,7 @@ def waiting_restore(world: World) -> None:
         world.clock.elapse(lifecycle.LOOK_SECONDS)
         expect(f"{EXPIRING}1" in site.s3.objects(bucket), f"{EXPIRING} has expired at {site}, although {peer} is down")
         peer.start()
-        report = obstacles.await_restore(world, site, bucket)
+        report = interruptions.await_restore(world, site, bucket)
         lifecycle.pass_days(world, 1, world.members)
         expected = {key: content for key, content in moment.sights[site].objects.items() if EXPIRING not in key}
         sight.forbid(sight.differences(sight.objects(site.s3, bucket), expected), f"{site} is wrong", report)

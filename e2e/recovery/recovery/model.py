@@ -36,6 +36,8 @@ class Version:
     # Whether it has come back from an archive. Nothing expires there, so it may stay at the members too.
     may_stay: bool = False
     is_archived: bool = False
+    # The day on which a restore has made it current again, which begins a new expiry period.
+    restored_on: int = 0
 
     def is_locked(self, today: int) -> bool:
         return self.is_held or today <= (self.retained_through or 0)
@@ -91,6 +93,14 @@ class History:
         for version in self.versions:
             version.is_optional |= bool(version.etag) and version not in certain
 
+    def reveal(self, version_id: str, today: int) -> None:
+        """Records that a restore has made a version current under its own ID, and has removed the markers above it."""
+        for position, version in enumerate(self.versions):
+            if version.version_id == version_id:
+                version.is_optional, version.restored_on = False, today
+                self.versions[position:] = [*(it for it in self.versions[position + 1 :] if it.etag), version]
+                return
+
 
 class Expiry(NamedTuple):
     """A lifecycle rule that expires current objects."""
@@ -117,7 +127,8 @@ class Bucket:
         for key, history in self.keys.items():
             certain = [version for version in history.versions if not version.is_optional]
             if key.startswith(self.expiry.prefix) and certain and certain[-1].etag:
-                due = max(certain[-1].day + self.expiry.days + 1, self.expiry.set_on)
+                age_from = max(certain[-1].day, certain[-1].restored_on)
+                due = max(age_from + self.expiry.days + 1, self.expiry.set_on)
                 if due <= today:
                     history.versions.append(Version("expiry", due))
 

@@ -2,12 +2,12 @@
 
 import itertools
 import os
-from typing import Any
 
 from harness.expect import expect, log
 from harness.s3 import RequestFailed, translated_errors
 
-from . import checks, group, lifecycle, own, past
+from . import checks, group, lifecycle, own, past, views
+from .interruptions import await_restore
 from .own import own_bucket
 from .sites import Site, SmallSite
 from .world import World
@@ -79,43 +79,34 @@ def rival_restores(world: World) -> None:
                 past.check_objects(world, moment, site, f"The restore at {site} has reported {report}")
 
 
-def await_restore(world: World, site: Site, bucket: str) -> Any:
-    """Returns the report of the site's last restore, once that has ended."""
-    reports = []
-
-    def check() -> None:
-        reports.append(max(site.report(f"bucket restore {bucket}")["restores"], key=lambda it: it["began_at"]))
-        expect(reports[-1]["state"] not in ("planning", "restoring", "waiting"), str(reports[-1]))
-
-    world.eventually(f"the restore at {site} has ended", check)
-    log(f"  the restore at {site} has ended as {reports[-1]['state']}")
-    return reports[-1]
-
-
 def _restore_with_shift(world: World, bucket: str, seconds: int) -> None:
-    """A restore may wait, or skip what it takes for later writes, but must say so. It works once the clocks agree."""
+    """Each site in turn serves the clients, who note a moment on its clock directly between good and bad writes.
+
+    While the clocks differ, a restore may wait, or skip what it takes for later writes, but must say so.
+    """
     ahead, behind = world.random.sample(world.members, 2)
-    site = world.random.choice((ahead, behind))
-    with own_bucket(world, bucket):
-        with world.clock.running_ahead(ahead.name, seconds):
-            own.put(world, ahead, bucket, "a", "b")
-            own.put(world, behind, bucket, "c", "d")
-            # All sites agree on a moment only if nobody wrote within the shift of it.
-            world.clock.skip_to(world.clock.now() + seconds)
-            moment = own.record(world, bucket)
-            world.clock.skip_to(world.clock.now() + seconds)
+    with own_bucket(world, bucket), own_bucket(world, unrelated := f"{bucket}-unrelated"):
+        for site in (behind, ahead):
+            with world.clock.running_ahead(ahead.name, seconds):
+                # A store begins to follow a faster clock when it gets a write from there.
+                own.put(world, ahead, unrelated, "clock")
+                own.await_agreement(world, unrelated)
+                own.put(world, site, bucket, "a", "b")
+                own.put(world, behind, bucket, "c", "d")
+                moment = own.record(world, bucket, clock_of=site)
 
-            for writer, overwritten, purged in ((ahead, "a", "c"), (behind, "d", "b")):
-                own.put(world, writer, bucket, overwritten)
-                own.purge(writer, bucket, purged)
-            own.await_agreement(world, bucket)
-            past.attempt(world, moment, site, "--timeout 0s")
+                for writer, overwritten, purged in ((site, "a", "c"), (ahead, "d", "b")):
+                    own.put(world, writer, bucket, overwritten)
+                    own.purge(writer, bucket, purged)
+                own.await_agreement(world, bucket)
+                past.attempt(world, moment, site, "--timeout 0s")
 
-        report = await_restore(world, site, bucket)
-        if report["state"] == "restored":
-            past.check_objects(world, moment, site, report)
-        else:
-            past.restore(world, moment, site)
+            report = await_restore(world, site, bucket)
+            if report["state"] == "restored":
+                past.check_objects(world, moment, site, report)
+                views.check(world, moment, world.sites)
+            else:
+                past.restore(world, moment, site)
 
 
 def _accepts(site: Site, bucket: str, key: str) -> bool:

@@ -5,7 +5,22 @@ import itertools
 from harness.expect import expect, log
 from harness.s3 import translated_errors
 
-from . import checks, clients, events, expiry, group, obstacles, order, past, roles, settings, undo, ways
+from . import (
+    checks,
+    clients,
+    erasure,
+    events,
+    expiry,
+    group,
+    obstacles,
+    order,
+    outage,
+    past,
+    roles,
+    settings,
+    undo,
+    ways,
+)
 from .clients import DOCUMENTS, EVERYTHING, KEYS, PLACES
 from .events import Event
 from .ways import JOIN, Way
@@ -33,6 +48,8 @@ WEIGHTS: dict[Event, int] = {
     undo.undo_writes: 5,
     undo.undo_removal: 4,
     undo.purged_history: 1,
+    undo.interrupted_versions: 1,
+    erasure.interrupted_erasure: 1,
     undo.unversioned_bucket: 1,
     undo.printed_times: 1,
     expiry.undo_expiry: 2,
@@ -46,6 +63,8 @@ WEIGHTS: dict[Event, int] = {
     obstacles.rival_restores: 1,
     order.backlog: 5,
     order.forced_failover: 4,
+    outage.lost_site_ahead: 2,
+    outage.lost_site_behind: 2,
     roles.planned_switches: 1,
     roles.frozen_site: 1,
 }
@@ -59,12 +78,15 @@ FOR_EVERY_WAY: set[Event] = {
     events.months,
     undo.undo_writes,
     undo.purged_history,
+    undo.interrupted_versions,
     undo.printed_times,
     obstacles.shifted_clock,
     obstacles.wrong_clock,
     obstacles.rival_restores,
     order.backlog,
     order.forced_failover,
+    outage.lost_site_ahead,
+    outage.lost_site_behind,
     roles.planned_switches,
     roles.frozen_site,
 }
@@ -85,9 +107,12 @@ FIXED: dict[int, list[Event]] = {
     11: [roles.planned_switches, roles.frozen_site, roles.full_site],
     12: GUARANTEES,
     13: [expiry.undo_expiry, expiry.undo_from_archive],
+    14: [outage.lost_site_behind],
     15: [expiry.changed_window, expiry.waiting_restore],
     17: [obstacles.full_store, settings.removed_notifications],
     19: [undo.unversioned_bucket, undo.printed_times, obstacles.wrong_clock],
+    27: [outage.lost_site_ahead],
+    29: [undo.interrupted_versions, erasure.interrupted_erasure],
 }
 BY_NAME = {event.__name__: event for event in itertools.chain(WEIGHTS, *FIXED.values())}
 

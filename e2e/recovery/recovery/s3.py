@@ -70,7 +70,7 @@ class S3:
 
     @translated_errors()
     def entries(self, bucket: str) -> list[Entry]:
-        """Returns the versions and delete markers, newest first. A missing bucket has none."""
+        """Returns the versions and delete markers, the latest date first. A missing bucket has none."""
         try:
             page = self.reader.list_object_versions(Bucket=bucket)
         except self.reader.exceptions.NoSuchBucket:
@@ -82,6 +82,17 @@ class S3:
             for row in rows
         ]
         return [entry for _, entry in sorted(dated, reverse=True)]
+
+    @translated_errors()
+    def newest_ids(self, bucket: str, is_current: bool) -> dict[str, str]:
+        """Returns the version IDs of the current objects, or else of those that only delete markers hide."""
+        try:
+            page = self.reader.list_object_versions(Bucket=bucket)
+        except self.reader.exceptions.NoSuchBucket:
+            return {}
+        expect(not page["IsTruncated"], f"the versions of {bucket} do not fit on one page")
+        newest = {row["Key"]: row for row in reversed(page.get("Versions", []))}
+        return {key: row["VersionId"] for key, row in newest.items() if row["IsLatest"] == is_current}
 
     @translated_errors()
     def read(self, bucket: str, key: str) -> str | None:

@@ -31,7 +31,7 @@ SETTINGS = {
 
 
 class Content(NamedTuple):
-    """What a GET returns, apart from the version ID and the date, which a restore renews."""
+    """What a GET returns, apart from the version ID and the date."""
 
     digest: str
     metadata: tuple[tuple[str, str], ...]
@@ -58,6 +58,9 @@ class Sight:
     versions: dict[Name, Row]
     # The rows of ListObjectsV2, the listing with a delimiter, and the answers to HEAD and to a GET of a range.
     details: dict[str, object]
+
+    def current(self) -> dict[Name, Row]:
+        return {name: row for name, row in self.versions.items() if row.is_latest and row.content}
 
 
 @dataclass(eq=False)
@@ -97,6 +100,16 @@ def look(s3: S3, bucket: str) -> Sight:
 def objects(s3: S3, bucket: str) -> dict[str, Content]:
     rows = _listed(s3, "list_objects_v2", "Contents", Bucket=bucket)
     return {row["Key"]: _get(s3, Bucket=bucket, Key=row["Key"]) for row in rows}
+
+
+@translated_errors()
+def dates(s3: S3, bucket: str) -> dict[str, datetime]:
+    """Returns the date of each object in a listing. HEAD must give the same one, in whole seconds."""
+    found = {row["Key"]: row["LastModified"] for row in _listed(s3, "list_objects_v2", "Contents", Bucket=bucket)}
+    heads = {key: s3.reader.head_object(Bucket=bucket, Key=key)["LastModified"] for key in found}
+    listed = {key: date.replace(microsecond=0) for key, date in found.items()}
+    forbid(differences(heads, listed), f"HEAD differs from the listing of {bucket}")
+    return found
 
 
 @translated_errors()

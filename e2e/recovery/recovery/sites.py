@@ -12,9 +12,10 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from stat import S_ISREG
 from typing import Any, NamedTuple
 
-from harness.expect import TIMEOUT_SECONDS, expect, log, wait
+from harness.expect import TIMEOUT_SECONDS, Failure, expect, log, wait
 from harness.process import run
 
 from .s3 import ACCESS_KEY, S3, SECRET_KEY
@@ -51,11 +52,13 @@ class Site:
     # The words before the server's command.
     WRAPPER: tuple[str, ...] = ()
     HAS_BUNDLED_STORE = True
+    CAN_RESTART = True
 
     def __init__(
         self, stack: ExitStack, binary: Path, directory: Path, environment: dict[str, str], *options: str
     ) -> None:
         self.name = directory.name
+        self.has_lost_data = False
         self._stack = stack
         self._binary = binary
         self._directory = directory
@@ -234,6 +237,11 @@ class Site:
 
         wait(f"{self} is ready for a switch", check, interval=1)
 
+    def confirm_role(self) -> None:
+        """A member that restarts or pauses while another is down needs this. The command is refused if it does not."""
+        self.announce("failover confirm")
+        self.ask("failover confirm")
+
     def change_roles(self, command: str) -> None:
         """Runs a failover command, which must succeed at the first attempt."""
         answer = self.do(command)
@@ -288,6 +296,7 @@ class Site:
         """Restarts the site on empty drives. Unless the loss is declared, the site must find it out by itself."""
         if self._process:
             self.kill()
+        self.has_lost_data = True
         log(f"  {self} loses its drives{' and its journal' if loses_journal else ''}")
         for drive in list((self._directory / "drives").iterdir()):
             shutil.rmtree(drive)
@@ -313,13 +322,28 @@ class Site:
         """Leaves nothing of the site but its log."""
         if self._process:
             self.kill()
+        self.has_lost_data = True
         shutil.rmtree(self._directory)
+
+    def files_with(self, data: bytes) -> list[Path]:
+        """Searches the drives, the journal and every other file of the site."""
+        found = []
+        for folder, _, names in os.walk(self._directory):
+            for file in (Path(folder, name) for name in names):
+                # A site that removes a file may have moved its bytes to one that this search misses.
+                try:
+                    if S_ISREG(file.stat().st_mode) and data in file.read_bytes():
+                        found.append(file)
+                except FileNotFoundError as error:
+                    raise Failure(f"{file} has disappeared during the search") from error
+        return found
 
 
 class SmallSite(Site):
     """A site whose drives are on a small file system. Only its process has that mounted, so it cannot restart."""
 
     WRAPPER = ("unshare", "-rm", "sh", "-ec", 'mkdir -p disk; mount -t tmpfs -o size=512m tmpfs disk; exec "$@"', "-")
+    CAN_RESTART = False
 
     def start(self, *options: str) -> None:
         super().start(*options, "--drives", f"{self._directory.parent}/disk/{{0...3}}")

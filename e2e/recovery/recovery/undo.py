@@ -1,6 +1,8 @@
 """Events in which clients destroy objects, and the operator returns the bucket to an earlier moment."""
 
 import re
+from collections import Counter
+from dataclasses import replace
 from datetime import datetime, timedelta, timezone
 
 from harness.expect import expect
@@ -15,6 +17,7 @@ from .world import World
 
 # So many moments are opened at the end of a run.
 LAST_VIEWS = 3
+PURGED_KEYS = 16
 
 
 def undo_writes(world: World) -> None:
@@ -49,10 +52,6 @@ def purged_history(world: World) -> None:
     """A client deletes the earlier versions of two keys. A restore counts them, and with --versions returns them."""
     bucket, keys = "states", ("prod", "test")
     writer, site = world.random.choices(world.members, k=2)
-
-    def contents(rows: dict[sight.Name, sight.Row]) -> set[object]:
-        return {(name.key, row.content) for name, row in rows.items()}
-
     with own_bucket(world, bucket):
         own.put(world, writer, bucket, *3 * keys)
         moment = own.record(world, bucket)
@@ -61,10 +60,49 @@ def purged_history(world: World) -> None:
 
         answer = past.restore(world, moment, site)
         expect("4 noncurrent versions" in answer.text, f"four versions are still missing, but {answer}")
-        answer = past.restore(world, moment, site, "--versions")
-        for member in world.members:
-            missing = contents(moment.sights[member].versions) - contents(sight.versions(member.s3, bucket))
-            sight.forbid(list(map(str, missing)), f"{member} lacks these versions", answer)
+        _restore_versions(world, moment, site)
+
+
+def interrupted_versions(world: World) -> None:
+    """The same with so many keys that an interruption finds some half done. Some are also deleted, then or since."""
+    bucket, copy, keys = "manifests", "manifests-copy", [f"{number:02}" for number in range(PURGED_KEYS)]
+    writer, site = world.random.choices(world.members, k=2)
+    with own_bucket(world, bucket), own_bucket(world, copy):
+        own.put(world, writer, bucket, *3 * keys)
+        for key in keys[::4]:
+            writer.s3.writer.delete_object(Bucket=bucket, Key=key)
+        moment = own.record(world, bucket)
+        own.purge(writer, bucket, *keys, keeps_current=True)
+        for key in keys[1::4]:
+            writer.s3.writer.delete_object(Bucket=bucket, Key=key)
+        own.put(world, writer, bucket, *keys[2::4])
+        own.await_agreement(world, bucket)
+        _restore_versions(world, moment, site)
+
+        answer = site.do(f"bucket restore {bucket} --to {moment} --into {copy} --yes")
+        expect(answer.lines("RESTORED"), str(answer))
+        past.check_objects(world, replace(moment, bucket=copy), site, answer)
+
+
+def _restore_versions(world: World, moment: Moment, site: Site) -> None:
+    """Every version of that time must be back with its date, and only once, although the restore is interrupted."""
+
+    def noncurrent(rows: dict[sight.Name, sight.Row]) -> Counter[object]:
+        current = moment.sights[site].objects
+        return Counter(
+            (name.key, row.content, row.date)
+            for name, row in rows.items()
+            if row.content and row.content != current.get(name.key)
+        )
+
+    answer = past.restore(world, moment, site, "--versions")
+    for member in world.members:
+        found, expected = (
+            noncurrent(sight.versions(member.s3, moment.bucket)),
+            noncurrent(moment.sights[member].versions),
+        )
+        wrong = [f"{version} is there {found[version]} times" for version in expected if found[version] != 1]
+        sight.forbid(wrong, f"the earlier versions are wrong at {member}", answer)
 
 
 def unversioned_bucket(world: World) -> None:

@@ -73,10 +73,11 @@ def _compare(world: World, moment: Moment, site: Site) -> None:
 
 def _may_have_expired(recorded: Sight, name: Name, row: Row, now: float) -> bool:
     """A version is not kept once a newer one has hidden it for the whole window."""
-    newer = (it for other, it in recorded.versions.items() if other.key == name.key and other != name)
-    return not row.is_latest and any(
-        row.date <= it.date and it.date.timestamp() < now - WINDOW_DAYS * DAY for it in newer
-    )
+    others = [it for other, it in recorded.versions.items() if other.key == name.key]
+    # A restored version keeps its date, so only its place in the listing shows that it is newer.
+    listed_before = [it for it in others[: others.index(row)] if it.content]
+    newer = [*listed_before, *(it for it in others if it is not row and row.date <= it.date)]
+    return not row.is_latest and any(it.date.timestamp() < now - WINDOW_DAYS * DAY for it in newer)
 
 
 @translated_errors()

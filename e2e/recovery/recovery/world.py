@@ -35,6 +35,8 @@ class World:
     ) -> None:
         # No choice may depend on timing or on what a site answers, or the seed could not be replayed.
         self.random = Random(seed)
+        # The points at which restores are interrupted. They must not shift the choices of the events.
+        self.interruptions = Random(f"{seed} interruptions")
         self.way = way
         self.window_days = WINDOW_DAYS
         # Such a store has its own clock and its own version IDs.

@@ -18,6 +18,15 @@ def required(history: History, site: str, day: int) -> list[str]:
 
 
 class ModelTest(unittest.TestCase):
+    def test_a_revealed_version_loses_its_markers_and_begins_a_new_expiry_period(self) -> None:
+        history = History([data("v1", 0), data("v2", 1), marker(2), Version("expiry", 5)])
+        history.reveal("v2", 20)
+        bucket = Bucket({"logs/1": history}, Expiry("logs/", 3, set_on=0))
+        bucket.expire(23)
+        self.assertEqual([version.label for version in history.versions], ["v1", "v2"])
+        bucket.expire(24)
+        self.assertEqual(history.reads("fra"), [None])
+
     def test_a_purged_version_is_gone_at_every_site(self) -> None:
         history = History([data("good", 1), data("bad", 1)])
         Bucket({"a": history}).mark_archived(1)
