@@ -154,11 +154,13 @@ def run_seed(options: argparse.Namespace, seed: int, directory: Path, stack: Exi
         locks = checks.check_locks(deployment)
         rows = checks.check_table(deployment, operator)
         late = checks.check_promise(deployment, operator)
+        checks.check_views(deployment, operator)
         if late:
             checks.await_reminders(deployment, operator)
             events.review(deployment, operator)
             expect(checks.check_promise(deployment, operator) == 0, "the printed commands have left late writes")
             checks.check_table(deployment, operator)
+            checks.check_views(deployment, operator)
     finally:
         # A panic explains a failure better than its effects do.
         for site in deployment.sites:

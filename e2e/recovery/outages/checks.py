@@ -9,7 +9,7 @@ from harness.expect import expect
 from recovery.s3 import S3, etag
 from recovery.sites import Site, Violation
 
-from . import promise, truth
+from . import past, promise, truth
 from .clients import BUCKET
 from .deployment import Deployment
 from .library import Reader
@@ -74,6 +74,13 @@ def check_table(deployment: Deployment, operator: Operator) -> int:
     operator.wait("all sites have the same table", sites_agree, interval=1)
     _refuse("rows of the table are wrong", truth.false_rows(rows, deployment.table.commits, deployment.losses))
     return len(rows)
+
+
+def check_views(deployment: Deployment, operator: Operator) -> None:
+    """Opens the moment after each failover at every site."""
+    for moment in deployment.moments:
+        for site in deployment.sites:
+            operator.wait(f"{site} serves the view of {moment.time}", partial(past.check, moment, site))
 
 
 def _refuse(what: str, violations: Iterable[str]) -> None:

@@ -20,6 +20,7 @@ from .background import Background
 from .clients import APPLICATIONS, BUCKET, Clients
 from .library import READ_PERIOD_SECONDS, Library, Reader
 from .locks import LOCK_PERIOD_SECONDS, Contender
+from .past import Moment
 from .promise import Loss
 from .table import COMMIT_PERIOD_SECONDS, Table
 
@@ -54,6 +55,8 @@ class Deployment:
         self.prefix = ""
         # The outages that the product has reported, and the crashes.
         self.losses: list[Loss] = []
+        # What clients have read after each failover.
+        self.moments: list[Moment] = []
         self._binary = binary
         self._strangers = (f"site{number}" for number in itertools.count(len(NAMES) + 1))
         self.sites = [Site(stack, binary, directory / name, {}) for name in NAMES[:count]]

@@ -11,7 +11,7 @@ from harness.s3 import translated_errors
 from recovery.roles import asks_for_clients
 from recovery.sites import Site, Violation
 
-from . import checks
+from . import checks, past
 from .clients import BUCKET, PAUSE_SECONDS, SHORT_TIMEOUT_SECONDS, connect
 from .deployment import Deployment
 from .operator import Operator, group_report
@@ -232,6 +232,7 @@ def _write_again(deployment: Deployment, operator: Operator, bucket: str = BUCKE
     """Changes two keys of the last backlog after the failover. Only then does the operator paste its other advice."""
     deployment.clients.directed.put(bucket, f"{deployment.prefix}/overwritten-again")
     deployment.clients.directed.delete(bucket, f"{deployment.prefix}/deleted-again")
+    deployment.moments.append(past.record(deployment.active(), bucket, deployment.prefix))
     operator.finish_failover()
 
 
