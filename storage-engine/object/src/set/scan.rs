@@ -14,7 +14,7 @@ use storage_drive::{Head, Heads};
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::quorum::participant::KeyView;
 use storage_model::quorum::reader::{ReadScope, is_decided};
-use storage_model::record::{BucketId, Record};
+use storage_model::record::{BucketId, EncodedRecord, Record};
 
 /// How many keys a scan resolves concurrently. It is enough to hide the latency of the few that need more requests.
 const SETTLES_AT_ONCE: usize = 16;
@@ -147,6 +147,10 @@ fn merge_drive_pages(
             scan.keys.push(ScannedKey { key, records, has_more: false });
             continue;
         }
+        if do_drives_agree && depth != Depth::Latest && is_all_decided(&common) {
+            scan.keys.push(ScannedKey { key, records: newest_first(common), has_more: false });
+            continue;
+        }
         let view = |((slot, page), head): (&(usize, Heads), &Option<Head<'_>>)| {
             let view = match head {
                 Some(head) if *head == first => common.clone(),
@@ -164,9 +168,25 @@ fn merge_drive_pages(
 /// Returns the position of the latest version in a view that every drive has sent, unless a read has anything to decide there.
 /// This is the usual state of a key that was overwritten or deleted.
 fn decided_latest(view: &KeyView) -> Option<usize> {
-    let is_plain = view.rest.is_none() && view.aborts.is_empty() && view.records.iter().all(|it| is_decided(it));
     let (at, latest) = view.records.iter().enumerate().max_by_key(|&(_, record)| (order(record), record.ballot))?;
-    (is_plain && latest.version.is_live()).then_some(at)
+    (is_plain(view) && latest.version.is_live()).then_some(at)
+}
+
+/// Whether a read would return every record of a view that every drive has sent, and has nothing to decide there.
+fn is_all_decided(view: &KeyView) -> bool {
+    let records = &view.records;
+    let is_repeated = |at: usize| records[..at].iter().any(|earlier| earlier.id() == records[at].id());
+    is_plain(view) && !(1..records.len()).any(is_repeated)
+}
+
+/// Whether a view is complete, and has only committed records without later changes.
+fn is_plain(view: &KeyView) -> bool {
+    view.rest.is_none() && view.aborts.is_empty() && view.records.iter().all(|it| is_decided(it))
+}
+
+fn newest_first(mut view: KeyView) -> Vec<Record> {
+    view.records.sort_by(|a, b| order(b).cmp(&order(a)));
+    view.records.into_iter().map(EncodedRecord::into_record).collect()
 }
 
 #[cfg(test)]
@@ -228,7 +248,7 @@ mod tests {
     proptest! {
         /// Each record has a time, one of three IDs of which 0 is the null version, and may be acked, purged or aborted.
         #[test]
-        fn the_latest_version_is_only_taken_as_it_is_if_a_read_returns_just_that(
+        fn versions_are_only_taken_as_they_are_if_a_read_returns_just_that(
             attempts in vec((1..5u64, 0..3u128, weighted(0.9), weighted(0.1), weighted(0.1)), 1..4)
         ) {
             let mut view = KeyView::default();
@@ -241,6 +261,10 @@ mod tests {
                 }
                 view.records.push(Record { acked, ..Record::new(BucketId::SYSTEM, version, ballot) }.into());
                 view.aborts.extend(is_aborted.then_some((version_id, ballot)));
+            }
+            if is_all_decided(&view) {
+                let expected = ReadStep::Done(newest_first(view.clone()));
+                prop_assert_eq!(KeyReader::new(ReadScope::All, vec![view.clone()]).step(), expected);
             }
             if let Some(at) = decided_latest(&view) {
                 let expected = ReadStep::Done(vec![view.records[at].clone().into_record()]);
