@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use storage_drive::compaction::Compaction;
 use storage_drive::disk::Disk;
 use storage_drive::index::Locator;
@@ -47,6 +47,7 @@ pub struct MemoryDrive {
     mute: AtomicBool,
     /// Notifies readers instead of the real head while that is held back.
     held_head: Mutex<Option<watch::Sender<Lsn>>>,
+    scanned_keys: AtomicUsize,
 }
 
 impl MemoryDrive {
@@ -89,7 +90,14 @@ impl MemoryDrive {
             .ok_or_else(|| damaged("no superblock found".into()))?;
         let drive = LocalDrive::start(dir, disk.clone(), block, &|fresh| table.open(&disk, fresh), &shared, None);
         let drive = drive.map_err(|error| OpenError::at(dir, error))?;
-        Ok(MemoryDrive { drive, disk, offline: false.into(), mute: false.into(), held_head: Mutex::default() })
+        Ok(MemoryDrive {
+            drive,
+            disk,
+            offline: false.into(),
+            mute: false.into(),
+            held_head: Mutex::default(),
+            scanned_keys: 0.into(),
+        })
     }
     /// Simulates a power loss. This drive goes offline, and the returned drive has only the synced data.
     pub fn crash(&self) -> MemoryDrive {
@@ -148,6 +156,13 @@ impl MemoryDrive {
     pub fn rows(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         self.drive.index().dump().expect("an in-memory index is readable")
     }
+    /// Returns how many keys the drive has sent to scans.
+    pub fn scanned_keys(&self) -> usize {
+        self.scanned_keys.load(Ordering::Relaxed)
+    }
+    fn count_scanned(&self, page: &Heads) {
+        self.scanned_keys.fetch_add(page.iter().count(), Ordering::Relaxed);
+    }
     /// Returns the drive for a request, which gets no reply during a simulated outage.
     fn reachable(&self) -> Result<&LocalDrive, RequestError> {
         self.online().map_err(|_| RequestError::Unreachable { slot: self.drive.slot(), why: OUTAGE.into() })
@@ -189,7 +204,9 @@ impl DriveRequests for MemoryDrive {
         prefix: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Heads, RequestError>;
+    ) -> Result<Heads, RequestError> {
+        self.reachable()?.scan(bucket, prefix, after, limit).await.inspect(|page| self.count_scanned(page))
+    }
     async fn scan_except(
         &self,
         bucket: BucketId,
@@ -197,7 +214,10 @@ impl DriveRequests for MemoryDrive {
         after: Option<&str>,
         limit: usize,
         skipped: &[Range<String>],
-    ) -> Result<Heads, RequestError>;
+    ) -> Result<Heads, RequestError> {
+        let page = self.reachable()?.scan_except(bucket, prefix, after, limit, skipped).await;
+        page.inspect(|page| self.count_scanned(page))
+    }
     async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, RequestError>;
     async fn read_older(
         &self,

@@ -15,6 +15,7 @@ use crate::metadata::leftovers::Leftover;
 use crate::metadata::system::SystemObjects;
 use crate::pool::{SetId, Sets};
 use crate::request::operation::Operations;
+use crate::request::read::Reader;
 use crate::request::read::list::pass_deleted_keys;
 use crate::request::replica::pieces::{clean_applied, clean_pieces};
 use crate::set::ErasureSet;
@@ -49,6 +50,7 @@ pub struct Collector {
     pub(crate) buckets: Arc<Buckets>,
     pub(crate) feed: Arc<Feed>,
     pub(crate) operations: Arc<Operations>,
+    pub(crate) reader: Arc<Reader>,
     pub(crate) grace: Duration,
     pub(crate) by_set: Mutex<BTreeMap<SetId, Arc<ShardCollector>>>,
     /// When the system objects were last searched for leftovers.
@@ -80,7 +82,8 @@ impl Collector {
             let mut from: Vec<_> = buckets.into_iter().map(|bucket| (bucket.id, String::new())).collect();
             loop {
                 let begun = Instant::now();
-                drop(pass_deleted_keys(&self.sets, from).boxed().await);
+                drop(pass_deleted_keys(&self.sets, from.clone()).boxed().await);
+                drop(self.reader.pass_deleted_keys_in_views(&from).boxed().await);
                 sleep((begun.elapsed() * 3).clamp(PASS_DELETED_EVERY, storage_drive::REST_MAX)).await;
                 from = self.sets.skipped.take_samples();
             }

@@ -27,9 +27,9 @@ impl Collector {
 
     /// Creates a collector with a custom grace period, which gives readers time to start before data is freed.
     pub fn with_grace(objects: Objects, grace: Duration) -> Self {
-        let Services { sets, system, buckets, feed, operations, .. } = &*objects.0;
+        let Services { sets, system, buckets, feed, operations, reader, .. } = &*objects.0;
         let (by_set, searched) = Default::default();
-        with_clones!(Collector { sets, system, buckets, feed, operations; grace, by_set, searched })
+        with_clones!(Collector { sets, system, buckets, feed, operations, reader; grace, by_set, searched })
     }
 }
 

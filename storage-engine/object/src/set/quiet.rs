@@ -3,8 +3,10 @@
 //! Listings skip deleted keys with it, and lifecycle skips keys that are not due. One process coordinates all writes, and sends
 //! the drives a flag after each commit and before any client learns of it. Every such request drops the ranges that contain its
 //! key, and shortens those that are being scanned.
+//!
+//! The listings of views skip keys with it too. Their ranges hold for a span of view times, and depend on the shadow bucket as well.
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::Range;
 use storage_drive::planted::{self, Planted};
@@ -25,6 +27,8 @@ const KEYS_MAX: usize = 1_024;
 /// One delete in this many is sampled, so that long runs of deleted keys are found before a client lists them.
 const SAMPLE_EVERY: u64 = 256;
 const SAMPLES_MAX: usize = 1_024;
+/// The span of a range that only a write can end.
+pub(crate) const ALWAYS: Range<u64> = 0..u64::MAX;
 
 /// What a scan looks for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +37,23 @@ pub(crate) enum Sought {
     Versions,
     /// The actions of the lifecycle rules that were set at this time.
     DueUnder(Hlc),
+    /// The objects or versions that existed at some time, in the bucket or in this shadow bucket.
+    Past {
+        shadow: BucketId,
+        versions: bool,
+    },
+}
+
+impl Sought {
+    /// Whether a write to this shadow bucket can change what the scan finds.
+    fn reads_shadow(self, bucket: BucketId) -> bool {
+        matches!(self, Sought::Past { shadow, .. } if shadow == bucket)
+    }
+
+    /// Whether the store searches again for a long range that was dropped, before a client lists it.
+    fn is_searched_again(self) -> bool {
+        matches!(self, Sought::Objects | Sought::Past { versions: false, .. })
+    }
 }
 
 /// A key range in which a scan has found nothing that it looks for. It is stored under its first key.
@@ -42,8 +63,8 @@ pub(crate) struct Quiet {
     pub(crate) end: String,
     /// How many keys the scan has read in it.
     pub(crate) keys: usize,
-    /// When the range expires even without a write, in Unix milliseconds.
-    pub(crate) until_millis: u64,
+    /// The times for which the range is quiet, in Unix milliseconds. Lifecycle asks for the present, and a view for its own time.
+    pub(crate) span_millis: Range<u64>,
 }
 
 /// The key ranges of all buckets that scans can skip. The sets of a store share them, because a key can have versions
@@ -54,6 +75,8 @@ pub(crate) struct QuietRanges(Mutex<State>);
 #[derive(Default)]
 struct State {
     buckets: BTreeMap<BucketId, BTreeMap<Sought, Ranges>>,
+    /// For each shadow bucket, the buckets whose ranges depend on it.
+    dependents: BTreeMap<BucketId, BTreeSet<BucketId>>,
     bytes: usize,
     scans: BTreeMap<u64, OpenScan>,
     last_scan: u64,
@@ -63,6 +86,8 @@ struct State {
 
 struct OpenScan {
     bucket: BucketId,
+    sought: Sought,
+    at_millis: u64,
     start: String,
     /// The lowest key from `start` on that was written since the scan began.
     written: Option<String>,
@@ -71,7 +96,6 @@ struct OpenScan {
 /// Watches for writes during the scan of one page.
 pub(crate) struct ScanWatch<'a> {
     cache: &'a QuietRanges,
-    sought: Sought,
     number: u64,
 }
 
@@ -80,19 +104,27 @@ impl QuietRanges {
     pub(crate) fn touch(&self, bucket: BucketId, key: &str) {
         let state = &mut *self.0.lock();
         for scan in state.scans.values_mut() {
-            if scan.bucket == bucket && *scan.start <= *key && scan.written.as_deref().is_none_or(|it| key < it) {
+            let is_scanned = scan.bucket == bucket || scan.sought.reads_shadow(bucket);
+            if is_scanned && *scan.start <= *key && scan.written.as_deref().is_none_or(|it| key < it) {
                 scan.written = Some(key.to_owned());
             }
         }
         if planted::has(Planted::DeletedRangeKept) {
             return;
         }
-        let Some(kinds) = state.buckets.get_mut(&bucket) else { return };
-        for (sought, ranges) in kinds {
-            let Some(start) = ranges.start_of(key).cloned() else { continue };
-            let is_long = ranges.remove(&start, &mut state.bytes).is_some_and(|range| range.keys >= LONG_KEYS_MIN);
-            if is_long && *sought == Sought::Objects && state.samples.len() < SAMPLES_MAX {
-                state.samples.push((bucket, shortly_before(&start)));
+
+        let dependents = state.dependents.get(&bucket).into_iter().flatten().copied();
+        for owner in dependents.chain([bucket]) {
+            let Some(kinds) = state.buckets.get_mut(&owner) else { continue };
+            for (sought, ranges) in kinds {
+                if owner != bucket && !sought.reads_shadow(bucket) {
+                    continue;
+                }
+                let Some(start) = ranges.start_of(key).cloned() else { continue };
+                let is_long = ranges.remove(&start, &mut state.bytes).is_some_and(|range| range.keys >= LONG_KEYS_MIN);
+                if is_long && sought.is_searched_again() && state.samples.len() < SAMPLES_MAX {
+                    state.samples.push((owner, shortly_before(&start)));
+                }
             }
         }
     }
@@ -103,25 +135,25 @@ impl QuietRanges {
         *state = State { last_scan: state.last_scan, ..State::default() };
     }
 
-    /// Moves `after` past the quiet ranges that directly follow it. The caller then scans a page from there.
+    /// Moves `after` past the ranges that directly follow it and are quiet at a time. The caller then scans a page from there.
     pub(crate) fn skip(
         &self,
         bucket: BucketId,
         sought: Sought,
         prefix: &str,
         after: &mut Option<String>,
-        now_millis: u64,
+        at_millis: u64,
     ) -> ScanWatch<'_> {
         let state = &mut *self.0.lock();
         let mut start = after.as_deref().map(successor).unwrap_or_default().max(prefix.to_owned());
         let ranges = state.buckets.get(&bucket).and_then(|kinds| kinds.get(&sought));
-        if let Some(end) = ranges.and_then(|ranges| ranges.end_of_run(&start, now_millis)) {
+        if let Some(end) = ranges.and_then(|ranges| ranges.end_of_run(&start, at_millis)) {
             *after = after.take().max(Some(shortly_before(end)));
             start = end.clone();
         }
         state.last_scan += 1;
-        state.scans.insert(state.last_scan, OpenScan { bucket, start, written: None });
-        ScanWatch { cache: self, sought, number: state.last_scan }
+        state.scans.insert(state.last_scan, OpenScan { bucket, sought, at_millis, start, written: None });
+        ScanWatch { cache: self, number: state.last_scan }
     }
 
     /// Counts a committed delete marker or permanent delete.
@@ -151,23 +183,24 @@ impl State {
         }
         if self.bytes >= BYTES_MAX / 2 {
             self.buckets.clear();
+            self.dependents.clear();
             self.bytes = 0;
         }
     }
 }
 
 impl ScanWatch<'_> {
-    /// Returns the next ranges that begin under `prefix` and are quiet until a write, from at most `most` cached ones.
+    /// Returns the next ranges that begin under `prefix` and are quiet at the scan's time, from at most `most` cached ones.
     pub(crate) fn ranges_ahead(&self, prefix: &str, most: usize) -> Vec<Range<String>> {
         let state = self.cache.0.lock();
         let mut ahead = Vec::<Range<String>>::new();
         let Some(scan) = state.scans.get(&self.number) else { return ahead };
-        let Some(ranges) = state.buckets.get(&scan.bucket).and_then(|kinds| kinds.get(&self.sought)) else {
+        let Some(ranges) = state.buckets.get(&scan.bucket).and_then(|kinds| kinds.get(&scan.sought)) else {
             return ahead;
         };
         let following = ranges.0.range::<String, _>(&scan.start..).take(most);
-        let lasting = following.filter(|(_, range)| range.until_millis == u64::MAX);
-        for (start, range) in lasting.take_while(|(start, _)| start.starts_with(prefix)) {
+        let quiet = following.filter(|(_, range)| range.span_millis.contains(&scan.at_millis));
+        for (start, range) in quiet.take_while(|(start, _)| start.starts_with(prefix)) {
             match ahead.last_mut() {
                 Some(last) if last.end == *start => last.end.clone_from(&range.end),
                 _ => ahead.push(start.clone()..range.end.clone()),
@@ -198,8 +231,11 @@ impl ScanWatch<'_> {
                 range.end.clone_from(written);
             }
             if start < range.end && (range.keys >= KEYS_MIN || state.buckets.contains_key(&scan.bucket)) {
-                let ranges = state.buckets.entry(scan.bucket).or_default().entry(self.sought).or_default();
-                ranges.add(start, range, &mut state.bytes);
+                let ranges = state.buckets.entry(scan.bucket).or_default().entry(scan.sought).or_default();
+                ranges.add(start, range, scan.at_millis, &mut state.bytes);
+                if let Sought::Past { shadow, .. } = scan.sought {
+                    state.dependents.entry(shadow).or_default().insert(scan.bucket);
+                }
             }
         }
     }
@@ -223,10 +259,10 @@ impl Ranges {
     }
 
     /// Returns the end of the adjoining ranges that are quiet from `key` on.
-    fn end_of_run(&self, key: &str, now_millis: u64) -> Option<&String> {
+    fn end_of_run(&self, key: &str, at_millis: u64) -> Option<&String> {
         let mut end: Option<&String> = None;
         for (start, range) in self.0.range::<String, _>(self.start_of(key)?..) {
-            if range.until_millis <= now_millis || end.is_some_and(|end| end != start) {
+            if !range.span_millis.contains(&at_millis) || end.is_some_and(|end| end != start) {
                 break;
             }
             end = Some(&range.end);
@@ -234,8 +270,8 @@ impl Ranges {
         end
     }
 
-    /// Adds a range in place of whatever it overlaps.
-    fn add(&mut self, mut start: String, mut new: Quiet, bytes: &mut usize) {
+    /// Adds a range in place of whatever it overlaps. It stays quiet at `at_millis` if it is joined with another.
+    fn add(&mut self, mut start: String, mut new: Quiet, at_millis: u64, bytes: &mut usize) {
         let mut has_neighbour = self.0.contains_key(&new.end);
         let below = self.0.range::<str, _>((Unbounded, Excluded(new.end.as_str()))).rev();
         let met: Vec<_> = below.take_while(|(_, old)| old.end >= start).map(|(from, _)| from.clone()).collect();
@@ -245,9 +281,11 @@ impl Ranges {
             if old.end > new.end {
                 self.insert(new.end.clone(), old.clone(), bytes);
             }
-            if from < start && old.keys + new.keys <= KEYS_MAX && old.until_millis == new.until_millis {
+            let has_like_span = old.span_millis.start <= at_millis && old.span_millis.end == new.span_millis.end;
+            if from < start && old.keys + new.keys <= KEYS_MAX && has_like_span {
                 start = from;
                 new.keys += old.keys;
+                new.span_millis = overlap(&old.span_millis, &new.span_millis);
             } else if from < start {
                 self.insert(from, Quiet { end: start.clone(), ..old }, bytes);
             }
@@ -271,6 +309,11 @@ fn bytes_of(start: &str, range: &Quiet) -> usize {
     RANGE_BYTES + start.len() + range.end.len()
 }
 
+/// Returns the times that are in both spans.
+pub(crate) fn overlap(one: &Range<u64>, other: &Range<u64>) -> Range<u64> {
+    one.start.max(other.start)..one.end.min(other.end)
+}
+
 /// Returns the lowest key above `key`.
 pub(crate) fn successor(key: &str) -> String {
     format!("{key}\0")
@@ -290,7 +333,6 @@ mod tests {
     use super::*;
     use proptest::collection::vec;
     use proptest::prelude::*;
-    use std::collections::BTreeSet;
 
     const KEY: &str = "[\0ab]{1,3}";
 
@@ -308,7 +350,7 @@ mod tests {
                 prop_assert!((from..next.clone()).contains(&after.unwrap()));
                 cache.touch(bucket, &written);
                 live.insert(written);
-                watch.found(Quiet { end: next.min(limit), keys, until_millis: 1 });
+                watch.found(Quiet { end: next.min(limit), keys, span_millis: 0..1 });
             }
         }
 
@@ -336,7 +378,7 @@ mod tests {
             prop_assert!(ahead.is_sorted_by(|a, b| a.end < b.start));
             prop_assert!(ahead.iter().all(|range| live.range(range.clone()).next().is_none()));
             let gap = |(key, next): (&String, &String)| {
-                (successor(key), Quiet { end: next.clone(), keys, until_millis: u64::MAX })
+                (successor(key), Quiet { end: next.clone(), keys, span_millis: ALWAYS })
             };
             let gaps = live.iter().zip(live.iter().skip(1)).map(gap).collect();
             cache.touch(bucket, &written);
@@ -355,10 +397,29 @@ mod tests {
     }
 
     #[test]
+    fn a_range_of_a_view_holds_for_its_span_and_until_a_write_to_either_bucket() {
+        let (bucket, shadow) = (BucketId::SYSTEM, BucketId::shadow_of("bucket"));
+        for (written, is_during_scan) in [(bucket, false), (bucket, true), (shadow, false), (shadow, true)] {
+            let cache = QuietRanges::default();
+            let watch = |at| cache.skip(bucket, Sought::Past { shadow, versions: false }, "", &mut None, at);
+            let found = || vec![("a".to_owned(), Quiet { end: "c".into(), keys: KEYS_MIN, span_millis: 10..20 })];
+            watch(15).found_all(found());
+            assert_eq!([9, 10, 19, 20].map(|at| watch(at).ranges_ahead("", 9).len()), [0, 1, 1, 0]);
+
+            let scanning = watch(15);
+            cache.touch(written, "b");
+            if is_during_scan {
+                scanning.found_all(found());
+            }
+            assert!(watch(15).ranges_ahead("", 9).iter().all(|range| range.end.as_str() <= "b"));
+        }
+    }
+
+    #[test]
     fn short_ranges_do_not_push_a_long_one_out_of_the_cache() {
         let cache = QuietRanges::default();
         let watch = || cache.skip(BucketId::SYSTEM, Sought::Objects, "", &mut None, 0);
-        let range = |start: String, keys| (start.clone(), Quiet { end: start + "z", keys, until_millis: u64::MAX });
+        let range = |start: String, keys| (start.clone(), Quiet { end: start + "z", keys, span_millis: ALWAYS });
         watch().found_all(vec![range("a".into(), LONG_KEYS_MIN)]);
         let padding = "x".repeat(BYTES_MAX / 64);
         for number in 0..100 {

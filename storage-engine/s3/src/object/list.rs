@@ -79,12 +79,12 @@ async fn page(handler: &S3Handler, extensions: &Extensions, bucket: &str, list: 
     }
     crate::serving::check_listing(&handler.objects, bucket).await?;
     budget::reserve(Need::LISTING).await?;
-    if let Some(view) = &sender(extensions)?.view {
-        // Nothing remembers the keys that a view has passed, so a retry would get no further than an empty page does.
-        return Box::pin(view.past.list(list, &view.prefix, PAGE_TIME)).await.map_err(|e| handler.unread(e));
-    }
+    let page = match &sender(extensions)?.view {
+        Some(view) => Box::pin(view.past.list(list, &view.prefix, PAGE_TIME)).await,
+        None => handler.objects.reader.list_within(bucket, list, PAGE_TIME).await,
+    };
+    let page = page.map_err(|e| handler.unread(e))?;
 
-    let page = handler.objects.reader.list_within(bucket, list, PAGE_TIME).await.map_err(|e| handler.unread(e))?;
     // Many clients take an empty page for an empty directory, even if it is truncated.
     if page.next.is_some() && page.entries.is_empty() && page.common_prefixes.is_empty() {
         return Err(s3_error!(SlowDown, "The listing is still skipping deleted keys. Retry the request to continue."));

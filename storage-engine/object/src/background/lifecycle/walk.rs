@@ -113,7 +113,7 @@ impl Lifecycles {
             key.end(&mut page);
         }
         if let (Some(watch), Some(through), [], []) = (watch, &scan.through, &page.due[..], &page.moves[..]) {
-            watch.found(Quiet { end: successor(through), keys: KEYS, until_millis: next_millis });
+            watch.found(Quiet { end: successor(through), keys: KEYS, span_millis: 0..next_millis });
         }
         let next = scan.through.map(|after| Place { prefix: prefix.to_owned(), after: Some(after) });
         page.next = next.or_else(|| Some(Place { prefix: prefixes.next()?.to_owned(), after: None }));

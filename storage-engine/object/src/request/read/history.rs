@@ -9,7 +9,9 @@ use crate::set::scan::{Depth, ScannedKey};
 use crate::{Error, OpenedVersion};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
+use storage_model::quorum::doubt::InDoubt;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Hlc, Version, VersionId};
 
@@ -205,14 +207,27 @@ pub(crate) async fn scan_together(
     after: Option<&str>,
     limit: usize,
 ) -> Result<(BTreeMap<String, ScannedKey>, Option<String>), Error> {
+    let starts: Vec<_> = buckets.iter().map(|bucket| (*bucket, after.map(String::from))).collect();
+    scan_together_except(sets, starts, prefix, limit, &[]).await
+}
+
+/// Like [`scan_together`], but scans each bucket after a key of its own, and leaves out the keys in the `skipped` ranges.
+pub(super) async fn scan_together_except(
+    sets: &Sets,
+    starts: Vec<(BucketId, Option<String>)>,
+    prefix: &str,
+    limit: usize,
+    skipped: &[Range<String>],
+) -> Result<(BTreeMap<String, ScannedKey>, Option<String>), Error> {
     let mut keys = BTreeMap::<String, ScannedKey>::new();
     let mut ends = Vec::<String>::new();
-    for bucket in buckets {
+    for (bucket, mut from) in starts {
         // Keys beyond the end of an earlier scan are dropped, and a shadow bucket usually has few before it.
         let mut step = if ends.is_empty() { limit } else { limit.min(SPARSE_KEYS) };
-        let (mut from, mut count) = (after.map(String::from), 0);
+        let mut count = 0;
         loop {
-            let scan = sets.scan(*bucket, prefix, from.as_deref(), step, Depth::Few).await?;
+            let scan =
+                sets.scan_except(bucket, prefix, from.as_deref(), step, Depth::Few, InDoubt::Fail, skipped).await?;
             count += scan.keys.len();
             for found in scan.keys {
                 let merged = keys.entry(found.key).or_default();

@@ -8,7 +8,7 @@ mod past;
 use super::Reader;
 use crate::metadata::tier::ColdId;
 use crate::pool::Sets;
-use crate::set::quiet::Sought;
+use crate::set::quiet::{ALWAYS, Sought};
 use crate::set::resolve::newest;
 use crate::set::scan::Depth;
 use crate::{Bucket, ColdCopy, Error};
@@ -203,12 +203,13 @@ async fn list_page(sets: &Sets, bucket: BucketId, list: ListQuery, time: Option<
         let skipped = watch.as_ref().map(|watch| watch.ranges_ahead(&walk.list.prefix, chunk)).unwrap_or_default();
         let (prefix, asked) = (&walk.list.prefix, Instant::now());
         let scan = sets.scan_except(bucket, prefix, after.as_deref(), chunk, depth, in_doubt, &skipped).await?;
-        let is_slow = asked.elapsed() >= SLOW_SCAN * (1 + scan.keys.len() / KEYS_AT_FIRST) as u32
-            && *sets.first().drives[0].head().borrow() >= SLOW_SCAN_RECORDS;
+        let is_slow = is_slow_scan(sets, asked.elapsed(), scan.keys.len());
         if let Some(watch) = watch {
-            let mut runs = deleted::runs(&scan, &skipped, |records| walk.shows(records));
+            let passed: Vec<_> =
+                scan.keys.iter().map(|it| (it.key.as_str(), (!walk.shows(&it.records)).then_some(ALWAYS))).collect();
+            let mut runs = deleted::runs(&passed, &skipped);
             if is_slow {
-                runs.push(deleted::leading_gap(&scan, &skipped, prefix, |records| walk.shows(records)));
+                runs.push(deleted::leading_gap(&passed, scan.through.as_deref(), &skipped, prefix));
             }
             watch.found_all(runs);
         }
@@ -237,6 +238,12 @@ async fn list_page(sets: &Sets, bucket: BucketId, list: ListQuery, time: Option<
         chunk = (chunk * 2).clamp(KEYS_AT_FIRST, KEYS_AT_ONCE);
     }
     Ok(walk.end())
+}
+
+/// Whether a scan that has taken this long for its keys has probably passed many garbage-collected ones.
+fn is_slow_scan(sets: &Sets, taken: Duration, keys: usize) -> bool {
+    taken >= SLOW_SCAN * (1 + keys / KEYS_AT_FIRST) as u32
+        && *sets.first().drives[0].head().borrow() >= SLOW_SCAN_RECORDS
 }
 
 /// Adds the older versions of a key to the page, until it is full.
