@@ -1,7 +1,7 @@
 """Kills a site during a backlog, and lets real programs check their data at the survivor.
 
 They then continue there, and check again at every site once the lost one has returned. On `isthmus`, their data is
-finally destroyed, and they read it through a view from before.
+finally destroyed, and they read it through views, and after a restore of a moment in the outage.
 A control then repeats the first kill with `--ordering none`, where the programs must find their data damaged.
 Exits with 1 if a program fails on `isthmus`, if one passes the control, or if a trial cannot be completed.
 """
@@ -89,11 +89,15 @@ def run_trial(
         workloads = [WORKLOADS[bucket](stack, bucket, directory) for bucket in buckets]
         applications = [Application(workload, system, random, int(options.mib * 2**20)) for workload in workloads]
         trial.lose_site(system, applications, share)
-        if not is_control:
-            trial.fail_over(system, applications)
         if name == JUDGED:
             assert isinstance(system, Isthmus)
-            trial.destroy_and_view(system, applications)
+            trial.fail_over(system, applications)
+            trial.record_outage(system, applications)
+            trial.bring_back(system, applications)
+            trial.return_to_the_past(system, applications)
+        elif not is_control:
+            trial.fail_over(system, applications)
+            trial.bring_back(system, applications)
     outcomes = {application.bucket: application.outcome for application in applications}
     behind = sum(outcome.was_behind for outcome in outcomes.values())
     print(f"  {behind} of {len(buckets)} workloads had a backlog; {time.monotonic() - began:.0f} s")
@@ -133,7 +137,7 @@ def run_control(options: argparse.Namespace) -> bool:
 
 
 def print_table(name: str, rows: dict[str, list[Outcome]]) -> None:
-    stages = [stage for stage in Stage if stage is not Stage.VIEW or name == JUDGED]
+    stages = [stage for stage in Stage if stage not in (Stage.VIEW, Stage.RESTORE) or name == JUDGED]
     columns = [name, "Kills", "With a part of the backlog", *(f"Failed {stage.value}" for stage in stages)]
     print(f"\n| {' | '.join(columns)} |")
     print("|---" * len(columns) + "|")

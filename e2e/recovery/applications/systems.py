@@ -92,6 +92,17 @@ class Isthmus(System):
             site.until_succeeds("rule backlog")
         self.converge()
 
+    def dismiss_late_writes(self) -> None:
+        for bucket in self._buckets:
+            self._sites[SURVIVOR].do(f"failover late-writes --dismiss {bucket} --yes")
+
+    def fail_back(self) -> None:
+        roles.switch(self._sites[SURVIVOR], self._sites[LOST])
+
+    def restore(self, name: str, bucket: str, time: str) -> None:
+        answer = self._sites[name].do(f"bucket restore {bucket} --to {time} --yes")
+        expect(answer.code == 0 and answer.lines("RESTORED"), str(answer))
+
     def view(self, name: str, bucket: str, time: str) -> S3:
         """Returns a client for which a site's bucket is as it was at that time."""
         return views.client(self._sites[name], views.add_key(self._sites[name], bucket, time))

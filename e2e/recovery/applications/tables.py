@@ -1,5 +1,6 @@
 """Appends to Delta and Iceberg tables, and commits arrays to Icechunk."""
 
+from datetime import datetime
 from typing import Any
 
 import icechunk
@@ -33,6 +34,11 @@ class DeltaAppend(Workload):
 
     def read(self, site: S3) -> Commits:
         return _commits(QueryBuilder().register("commits", self._open(site)).execute("SELECT * FROM commits"))
+
+    def version_at(self, site: S3, time: datetime) -> int | None:
+        table = self._open(site)
+        table.load_as_version(time)
+        return int(table.version())
 
     def _open(self, site: S3) -> Any:
         return DeltaTable(f"s3://{self.bucket}/table", storage_options=self._options(site))

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from enum import Enum
 from random import Random
+from typing import NamedTuple
 
 from harness.expect import Failure, expect, log, wait
 from harness.process import parallel
@@ -35,6 +36,7 @@ class Stage(Enum):
     KILL = "after the kill"
     RETURN = "after the return"
     VIEW = "in a view"
+    RESTORE = "after a restore"
 
 
 @dataclass
@@ -43,6 +45,16 @@ class Outcome:
     was_behind: bool = False
     had_advanced: bool = False
     errors: dict[Stage, str] = field(default_factory=dict)
+
+
+class Outage(NamedTuple):
+    """What a program read at the survivor before the lost site returned."""
+
+    time: str
+    numbers: list[int]
+    # The version that the program chose for each of some times.
+    versions: dict[datetime, int | None]
+    view: S3
 
 
 class Application:
@@ -56,10 +68,12 @@ class Application:
         self._data = [random.randbytes(int(size_bytes * random.uniform(0.25, 1.75))) for _ in range(LAST + 1)]
         # A commit that a survivor has served must not disappear again.
         self._required = {FIRST}
+        self._outage: Outage | None = None
 
     def begin(self) -> None:
         self._workload.create(self._s3[LOST])
         self._workload.commit(self._s3[LOST], FIRST, self._data[FIRST])
+        self._first_committed = datetime.now(UTC)
         self._before_backlog = self._s3[LOST].objects(self.bucket)
 
     def write_backlog(self) -> None:
@@ -82,6 +96,38 @@ class Application:
         with self._judging(Stage.RETURN, SURVIVOR):
             self._workload.move(self._s3[SURVIVOR])
             self._workload.commit(self._s3[SURVIVOR], LAST, self._data[LAST])
+
+    def record_outage(self, system: Isthmus) -> None:
+        """Notes what the program reads at the survivor while the first site is lost, and opens a view of that."""
+        if Stage.RETURN in self.outcome.errors:
+            return
+        now = datetime.now(UTC)
+        with self._judging(Stage.VIEW, SURVIVOR):
+            site, text = self._s3[SURVIVOR], now.isoformat(timespec="milliseconds")
+            versions = {date: self._workload.version_at(site, date) for date in (self._first_committed, now)}
+            first, last = versions.values()
+            expect(first is None or first != last, f"time travel does not tell the commits apart: {versions}")
+            view = system.view(SURVIVOR, self.bucket, text)
+            self._outage = Outage(text, self._read(site, self._required | {LAST}), versions, view)
+            self._expect_outage(self._outage, view)
+
+    def check_views_of_outage(self, system: Isthmus) -> None:
+        """The late writes have arrived. They must change neither the earlier view, nor a new one at their own site."""
+        if outage := self._outage:
+            with self._judging(Stage.VIEW, SURVIVOR):
+                self._expect_outage(outage, outage.view)
+            with self._judging(Stage.VIEW, LOST):
+                self._expect_outage(outage, system.view(LOST, self.bucket, outage.time))
+
+    def restore_outage(self, system: Isthmus) -> None:
+        """Restores at the site that was lost then."""
+        if outage := self._outage:
+            with self._judging(Stage.RESTORE, LOST):
+                system.restore(LOST, self.bucket, outage.time)
+            for name, site in self._s3.items():
+                if Stage.RESTORE not in self.outcome.errors:
+                    with self._judging(Stage.RESTORE, name):
+                        self._expect_outage(outage, site)
 
     def check_everywhere(self) -> None:
         for name, site in self._s3.items():
@@ -108,6 +154,14 @@ class Application:
         if Stage.RETURN not in self.outcome.errors:
             with self._judging(Stage.VIEW, LOST):
                 self._read(system.view(LOST, self.bucket, self._last_intact), self._required | {LAST})
+
+    def _expect_outage(self, outage: Outage, site: S3) -> None:
+        wait(f"{self.bucket} can be listed", lambda: site.objects(self.bucket), interval=0.5)
+        numbers = self._read(site, set(outage.numbers))
+        expect(numbers == outage.numbers, f"found the commits {numbers}, but clients read {outage.numbers} then")
+        for date, version in outage.versions.items():
+            found = self._workload.version_at(site, date)
+            expect(found == version, f"time travel to {date} gives version {found}, but gave {version}")
 
     def _read(self, site: S3, required: set[int]) -> list[int]:
         """A reader may fail beside a prune at any store, so an error counts only if the bucket has not changed."""
@@ -173,18 +227,32 @@ def lose_site(system: System, applications: list[Application], share: float) -> 
 
 
 def fail_over(system: System, applications: list[Application]) -> None:
-    """Lets the programs continue at the survivor, and read at every site once the lost one has returned."""
+    """Lets the programs continue at the survivor."""
     log("Step force")
     system.force()
     _each(applications, Application.continue_at_survivor)
+
+
+def bring_back(system: System, applications: list[Application]) -> None:
+    """Lets the programs read at every site once the lost one has returned."""
     system.bring_back()
     _each(applications, Application.check_everywhere)
 
 
-def destroy_and_view(system: Isthmus, applications: list[Application]) -> None:
-    log("Step destroy_and_view")
+def record_outage(system: Isthmus, applications: list[Application]) -> None:
+    log("Step record_outage")
+    parallel(lambda application: application.record_outage(system), applications)
+
+
+def return_to_the_past(system: Isthmus, applications: list[Application]) -> None:
+    """Gives up the late writes and destroys the data. The programs then read views, and a restore of the outage."""
+    log("Step return_to_the_past")
+    system.dismiss_late_writes()
+    parallel(lambda application: application.check_views_of_outage(system), applications)
     parallel(lambda application: application.destroy(system), applications)
     parallel(lambda application: application.check_view(system), applications)
+    system.fail_back()
+    parallel(lambda application: application.restore_outage(system), applications)
 
 
 def _each(applications: list[Application], step: Callable[[Application], None]) -> None:

@@ -3,6 +3,7 @@
 import tempfile
 from abc import ABC, abstractmethod
 from contextlib import ExitStack
+from datetime import datetime
 from pathlib import Path
 
 from recovery.s3 import S3
@@ -31,6 +32,10 @@ class Workload(ABC):
     @abstractmethod
     def read(self, site: S3) -> Commits:
         """Restores the newest state, without any cache, and without writing to the site."""
+
+    def version_at(self, site: S3, time: datetime) -> int | None:
+        """Returns the version that the program chooses for a time, or None if it does not choose by objects' dates."""
+        return None
 
     def move(self, site: S3) -> None:  # noqa: B027
         """Does what the program needs after its own crash, to continue at this site. Most need nothing."""
