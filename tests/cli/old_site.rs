@@ -52,7 +52,9 @@ async fn an_erasure_names_its_time_to_a_site_whose_release_the_caller_may_not_as
     let seen = requests.clone();
     let answer = move |uri: Uri| {
         let target = uri.to_string();
-        let (status, body) = if target.contains("through_millis") {
+        let (status, body) = if target.contains("/erasures") {
+            (StatusCode::NOT_FOUND, json!({"code": "NoSuchRoute", "message": "no such route"}))
+        } else if target.contains("through_millis") {
             (StatusCode::BAD_REQUEST, json!({"code": "InvalidRequest", "message": "unknown parameter through_millis"}))
         } else {
             (StatusCode::OK, json!({"site": "fra", "versions": 1}))
@@ -71,10 +73,12 @@ async fn an_erasure_names_its_time_to_a_site_whose_release_the_caller_may_not_as
     command.args(["object", "erase", "photos/cat.jpg", "--yes", "--site"]).arg(&url);
     let said = ended(&command.output().await.expect("run the command"), 1);
     assert!(said.contains("UNKNOWN  fra: it may still have the data: unknown parameter through_millis"), "{said}");
+    assert!(said.contains("cannot continue an erasure by itself"), "{said}");
 
     // A request for the release would be denied, and appear in the audit log.
     for target in requests.lock().expect("lock the requests").iter() {
-        assert!(target.starts_with(&format!("{PREFIX}/objects/erase?")), "{target}");
+        let routes = [format!("{PREFIX}/objects/erase?"), format!("{PREFIX}/erasures?")];
+        assert!(routes.iter().any(|route| target.starts_with(route)), "{target}");
         assert!(target.contains("dry_run=true") || target.contains("through_millis=0"), "{target}");
     }
 }

@@ -1,10 +1,11 @@
 //! Erasure across sites, judged by searching all of their files.
 use crate::harness::mesh::Sites;
-use crate::harness::{Layout, Site};
+use crate::harness::{Layout, Site, socket};
 use crate::site_replication::membership::assert_says;
 use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart, Tag, Tagging};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::future::join_all;
+use isthmus_report::erasure::ErasureReport;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -40,6 +41,15 @@ async fn put(site: &Site, key: &str, bytes: usize) -> Option<String> {
         .await
         .expect(key)
         .version_id
+}
+
+async fn erasures(site: &Site) -> Vec<ErasureReport> {
+    socket::get(&site.socket(), "/erasures").await.expect("list the erasures")
+}
+
+async fn until_finished(site: &Site) {
+    site.until("the erasures have finished", async || erasures(site).await.iter().all(ErasureReport::is_finished))
+        .await;
 }
 
 /// Uploads one part, and returns the IDs of the upload and the part.
@@ -118,6 +128,7 @@ async fn no_file_of_any_site_has_what_was_erased_however_it_was_written() {
     sites.heal();
     fra.put(BUCKET, "later").await;
     ams.until_has(BUCKET, "later").await;
+    until_finished(fra).await;
 
     let erased = fra.run("object erase people/ann/ --prefix --yes", 0).await;
     assert_says(&erased, &["ERASED  fra", "1 unfinished upload", "ERASED  ams", "audit logs"]);
@@ -158,4 +169,82 @@ async fn a_peer_that_no_longer_replicates_the_bucket_is_named_even_after_its_rem
     let remedy = said.split_once("no longer exist, run: isthmus ").expect(&said).1.lines().next().unwrap();
     assert_says(&ams.run(remedy, 0).await, &["ABSENT  ams", "ASSUMED  fra: it was not checked"]);
     assert_says(&ams.run("object erase people/ann --yes --assume-erased frq", 64).await, &["no site \"frq\""]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn an_erasure_outlives_its_command_and_its_site() {
+    let sites = Sites::replicated(2).await;
+    let [fra, ams] = sites.first();
+    fra.create_bucket(BUCKET).await;
+    for key in ["ann", "bob"] {
+        put(fra, key, LARGE).await;
+        ams.until_has(BUCKET, key).await;
+    }
+
+    // Each step at the peer takes a round trip, so the kills come before the last one.
+    sites.delay(std::time::Duration::from_millis(300));
+    for (number, (key, kills_site)) in [("ann", false), ("bob", true)].into_iter().enumerate() {
+        let path = format!("{BUCKET}/{key}");
+        let mut command = fra.command(&["object", "erase", &path, "--yes"]).spawn().expect("start the command");
+        fra.until("the erasure is in the journal", async || erasures(fra).await.len() > number).await;
+        command.kill().await.expect("kill the command");
+        assert!(!erasures(fra).await[number].is_finished());
+        if kills_site {
+            fra.kill().await;
+            fra.start().await;
+        }
+        until_finished(fra).await;
+        assert!(!fra.has(BUCKET, key).await && !ams.has(BUCKET, key).await, "{key}");
+    }
+    for site in [fra, ams] {
+        assert_eq!(files_with_mark(&site.dir), Vec::<PathBuf>::new());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_peer_that_was_down_is_erased_when_it_returns_unless_the_wait_was_ended() {
+    let sites = Sites::replicated(2).await;
+    let [fra, ams] = sites.first();
+    fra.create_bucket(BUCKET).await;
+    put(fra, "ann/shared", SMALL).await;
+    ams.until_has(BUCKET, "ann/shared").await;
+
+    // The peer goes down with a version that fra has never seen.
+    sites.isolate(ams);
+    put(ams, "ann/unsent", LARGE).await;
+    ams.kill().await;
+    sites.heal();
+    let erase = "object erase people/ann/ --prefix --yes";
+    for _ in 0..2 {
+        assert_says(
+            &fra.run(erase, 1).await,
+            &["ERASED  fra: 1 version", "UNKNOWN  ams", "continues by itself at ams"],
+        );
+    }
+    assert_eq!(erasures(fra).await.len(), 1);
+    fra.put(BUCKET, "ann/later").await;
+
+    fra.kill().await;
+    fra.start().await;
+    let status = fra.until_prints("status -o json", &["1 erasure in people is waiting for ams"]).await;
+    assert!(!status.contains("people/ann"), "{status}");
+
+    ams.start().await;
+    until_finished(fra).await;
+    ams.until_has(BUCKET, "ann/later").await;
+    for site in [fra, ams] {
+        assert_eq!((files_with_mark(&site.dir), site.keys(BUCKET).await), (vec![], vec!["ann/later".into()]));
+    }
+
+    // Ending the wait erases nothing more.
+    ams.kill().await;
+    let said = fra.run(erase, 1).await;
+    fra.put(BUCKET, "ann/last").await;
+    let remedy = said.split_once("is gone, run: isthmus ").expect(&said).1.lines().next().unwrap();
+    assert_says(&fra.run(remedy, 0).await, &["ASSUMED  ams"]);
+    until_finished(fra).await;
+    assert_eq!(fra.keys(BUCKET).await, ["ann/last"]);
+    assert_says(&fra.run(remedy, 64).await, &["no erasure is waiting"]);
 }

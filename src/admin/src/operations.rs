@@ -14,6 +14,7 @@ use isthmus_report::answer::{ConflictReport, Explained, ReleaseReport, RetryRepo
 use isthmus_report::contents::ContentsReport;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::deletes::DeleteHistory;
+use isthmus_report::erasure::ErasureReport;
 use isthmus_report::failover::{GroupReport, LateWrites};
 use isthmus_report::guarantee::MovedRole;
 use isthmus_report::history::{KeptVersions, PastFolder, Timeline};
@@ -102,6 +103,9 @@ declare! {
     RESOLVE_BUCKET: POST "/buckets/resolve" => ResolvedBucket;
     FREE_BUCKET: POST "/buckets/free" => RemovalStep;
     ERASE_OBJECTS: POST "/objects/erase" => RemovalStep;
+    START_ERASURE: POST "/erasures" => ErasureReport;
+    LIST_ERASURES: GET "/erasures" => Vec<ErasureReport>;
+    END_ERASURE_WAIT: POST "/erasures/end-wait" => usize;
     ASSIGN_BUCKET: POST "/buckets/assign" => BucketTeam;
     UNASSIGN_BUCKET: POST "/buckets/unassign" => BucketTeam;
     LIST_POOLS: GET "/pools" => PoolList;

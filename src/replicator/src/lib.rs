@@ -555,6 +555,7 @@ impl Replicator {
             self.received.conditions(&links),
             self.received.duplicates(),
             self.lifecycle_sources.conditions(),
+            isthmus_report::erasure::conditions(&self.site, &self.jobs.erasures()),
             consistency.iter().flat_map(|it| [it.condition(), it.window_condition()]).flatten().collect(),
             journal_failure.iter().map(|failure| failure.condition(&self.site)).collect(),
         ];

@@ -66,6 +66,7 @@ codes! {
     LagUnknown: "links with unknown lag", "isthmus status";
     NoDecidingSite: "rules whose conditional writes cannot be decided", "isthmus status";
     NotSynchronous: "rules that cannot replicate synchronously", "isthmus status";
+    ErasureUnfinished: "reasons for unfinished erasures", "isthmus status";
     ExpiryWaits: "peers for which lifecycle rules wait", "isthmus status";
     PassOverdue: "background passes that cannot keep up", "isthmus status --workers";
     MigrationProblem: "migrations with a problem", "isthmus migrate status";

@@ -15,6 +15,7 @@ pub mod coverage;
 pub mod deletes;
 pub mod diagnosis;
 pub mod endpoints;
+pub mod erasure;
 pub mod failover;
 pub mod finding;
 pub mod forecast;

@@ -122,3 +122,28 @@ pub struct RemovalStep {
     /// The `step` of the next request; absent after the last.
     pub next: Option<String>,
 }
+
+impl RemovalStep {
+    /// Adds this sum to the result of a later step.
+    pub fn plus(self, mut step: RemovalStep) -> RemovalStep {
+        step.versions = step.versions.saturating_add(self.versions);
+        step.bytes = step.bytes.saturating_add(self.bytes);
+        step.unsent = step.unsent.saturating_add(self.unsent);
+        step.waiting = step.waiting.saturating_add(self.waiting);
+        step.locked = step.locked.saturating_add(self.locked);
+        step.uploads = step.uploads.saturating_add(self.uploads);
+        step.remnants = step.remnants.saturating_add(self.remnants);
+        step.later = step.later.saturating_add(self.later);
+        step.matched.extend(self.matched);
+        step.needs_administrator |= self.needs_administrator;
+        step.remaining.extend(self.remaining);
+        step.remaining.sort();
+        step.remaining.dedup();
+        step
+    }
+
+    /// Whether the site had anything that can be erased.
+    pub fn has_found(&self) -> bool {
+        self.versions > 0 || self.uploads > 0 || self.remnants > 0
+    }
+}

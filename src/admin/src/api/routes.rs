@@ -191,6 +191,20 @@ fn removal() -> Vec<Route> {
             .optional::<bool>("is_prefix", "Erase all keys that begin with one of these keys.")
             .optional::<u64>("through_millis", "Spare what was written after this time, in Unix milliseconds.")
             .optional::<String>("peer", "Erase at this peer instead of this site."),
+        Route::new(api::START_ERASURE, "StartErasure", ADMIN)
+            .about("Start a job that erases keys at all sites, or join the unfinished one of the same keys. It needs admin:*.")
+            .required::<String>("bucket", "The bucket, which may have been deleted.")
+            .required::<String>("key", "The key.")
+            .optional::<String>("more_keys", "Further keys, as a JSON array.")
+            .optional::<bool>("is_prefix", "Erase all keys that begin with one of these keys.")
+            .optional::<u64>("through_millis", "Spare what was written after this time, in Unix milliseconds. Default: now."),
+        Route::new(api::LIST_ERASURES, "ListErasures", ADMIN)
+            .about("List the unfinished and recent erasures, with the result at each site. It needs admin:*.")
+            .optional::<String>("id", "Only this erasure."),
+        Route::new(api::END_ERASURE_WAIT, "EndErasureWait", ADMIN)
+            .about("Make erasures stop waiting for a site, and return their number. It needs admin:*.")
+            .required::<String>("site", "The site's ID.")
+            .optional::<String>("id", "Only this erasure."),
     ]
 }
 

@@ -8,6 +8,7 @@ use axum::{Json, Router};
 use isthmus_backend::LifecycleQuestion;
 use isthmus_link::{ROWS_MAX, RetryRequest};
 use isthmus_replicator::Replicator;
+use isthmus_replicator::commands::recoverable::erase::job::{self, Selection};
 use isthmus_replicator::commands::recoverable::{self, Removal};
 use isthmus_replicator::commands::roles::{self, MoveQuery};
 use isthmus_replicator::error::AdminError;
@@ -52,6 +53,9 @@ pub(crate) fn routes() -> Router<Arc<Replicator>> {
         .serve(api::LIST_LOCKS, super::locks::page)
         .serve(api::FREE_BUCKET, free)
         .serve(api::ERASE_OBJECTS, erase)
+        .serve(api::START_ERASURE, start_erasure)
+        .serve(api::LIST_ERASURES, erasures)
+        .serve(api::END_ERASURE_WAIT, end_erasure_wait)
 }
 
 /// Returns the result of a command as JSON, or its error as text.
@@ -133,4 +137,16 @@ async fn free(State(replicator): State<Arc<Replicator>>, Query(asked): Query<Rem
 
 async fn erase(State(replicator): State<Arc<Replicator>>, Query(asked): Query<Removal>) -> Response {
     RouteGroup::Store.respond(recoverable::erase::erase(&replicator, asked).await)
+}
+
+async fn start_erasure(State(replicator): State<Arc<Replicator>>, Query(asked): Query<Removal>) -> Response {
+    RouteGroup::Store.respond(job::start(&replicator, asked).await)
+}
+
+async fn erasures(State(replicator): State<Arc<Replicator>>, Query(selected): Query<Selection>) -> Response {
+    RouteGroup::Store.respond(job::list(&replicator, &selected).await)
+}
+
+async fn end_erasure_wait(State(replicator): State<Arc<Replicator>>, Query(selected): Query<Selection>) -> Response {
+    RouteGroup::Store.respond(job::end_wait(&replicator, &selected).await)
 }

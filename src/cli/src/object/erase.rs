@@ -1,12 +1,16 @@
-//! `isthmus object erase`: erases keys at all sites at once, and checks each site afterwards.
+//! `isthmus object erase`: starts the jobs that erase keys at all sites, follows them, and prints a verdict for each site.
+mod batch;
 mod verdict;
 
 use crate::RequestArgs;
 use crate::shared::client::{api, call};
-use crate::shared::removal::{ONLY_PLANNED, STEP_TIMEOUT, add, all_steps};
+use crate::shared::removal::ONLY_PLANNED;
 use crate::shared::socket::Error;
 use crate::shared::{output, target};
+use batch::Batch;
 use futures::future::join_all;
+use isthmus_replicator::commands::recoverable::erase::round::Answer;
+use isthmus_report::erasure::{ErasureFailure, ErasureReport, SiteErasure, end_wait_command};
 use isthmus_report::recoverable::RemovalStep;
 use isthmus_support::exit;
 use isthmus_support::words::printable;
@@ -14,21 +18,19 @@ use isthmus_support::words::shell_word;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_core::clock::SKEW_MAX_MILLIS;
-use verdict::{Verdict, has_found, judge};
+use verdict::{Verdict, judge, reason};
 
 /// The size of the keys in one request. Encoded in its URL, they must fit the limit on headers.
 const BATCH_BYTES: usize = 3 << 10;
 /// What quoting adds to each key.
 const KEY_OVERHEAD_BYTES: usize = 3;
-/// The maximum number of times that a site is erased again because versions have arrived meanwhile.
-const REPEATS_MAX: usize = 2;
 const WHAT_STAYS: &str = "Names, sizes, checksums and dates stay in the tombstones, and names in delete logs, audit logs, events and \
                           inventories. Backups, and copies under other keys or in other buckets, stay too.";
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Args {
     /// Bucket and key of each object. The bucket may have been deleted.
-    #[arg(value_name = "BUCKET/KEY", required = true)]
+    #[arg(value_name = "BUCKET/KEY", required_unless_present = "assume_erased")]
     path: Vec<String>,
     /// Erase all keys that begin with KEY, which may be empty.
     #[arg(long)]
@@ -37,23 +39,11 @@ pub(crate) struct Args {
     #[arg(long)]
     yes: bool,
     /// Count a site as done if it cannot be asked, because you have erased the data there or its drives no longer exist. Can be
-    /// repeated.
+    /// repeated. Without a key, only end the wait of the unfinished erasures for the site.
     #[arg(long, value_name = "SITE")]
     assume_erased: Vec<String>,
     #[command(flatten)]
     request: RequestArgs,
-}
-
-type Answer = Result<RemovalStep, Error>;
-
-/// Keys of one bucket that share a pass over the drives.
-#[derive(Clone)]
-struct Batch<'a> {
-    request: &'a RequestArgs,
-    bucket: &'a str,
-    keys: Vec<&'a str>,
-    is_prefix: bool,
-    through_millis: Option<u64>,
 }
 
 impl Args {
@@ -89,8 +79,9 @@ impl Args {
 
     fn judge(&self, site: &String, answer: &Answer) -> (Verdict, String) {
         match answer {
-            Err(error) if self.assume_erased.contains(site) => {
-                (Verdict::Assumed, format!("it was not checked, and counts as erased on your word: {}", error.reason()))
+            Err(failure) if self.assume_erased.contains(site) => {
+                let why = reason(failure, &self.command());
+                (Verdict::Assumed, format!("it was not checked, and counts as erased on your word: {why}"))
             }
             answer => judge(answer, self.yes, &self.command()),
         }
@@ -98,86 +89,57 @@ impl Args {
 
     /// Returns the command that ends an erasure whose other sites can never be asked from here, if there are any.
     fn assume_erased_command(&self, answers: &BTreeMap<String, Answer>) -> Option<String> {
-        let refused = answers.iter().filter(|(_, answer)| matches!(answer, Err(Error::Refused(_))));
+        let refused = answers
+            .iter()
+            .filter(|(_, answer)| matches!(answer, Err(ErasureFailure::Refused(_) | ErasureFailure::NotAPeer)));
         let sites = BTreeSet::from_iter(refused.map(|(site, _)| site).chain(&self.assume_erased));
         let options = String::from_iter(sites.iter().map(|site| format!(" --assume-erased {}", shell_word(site))));
         let is_needed = sites.iter().any(|site| !self.assume_erased.contains(site));
         is_needed.then(|| format!("{}{options}{}", self.command(), target::option_for(&self.request.socket)))
     }
-}
 
-impl Batch<'_> {
-    fn query(&self, peer: Option<&str>, erases: bool) -> Vec<(&'static str, String)> {
-        let mut query = vec![
-            ("bucket", self.bucket.to_owned()),
-            ("key", self.keys[0].to_owned()),
-            ("is_prefix", self.is_prefix.to_string()),
-            ("dry_run", (!erases).to_string()),
-        ];
-        query.extend((self.keys.len() > 1).then(|| ("more_keys", json!(self.keys[1..]).to_string())));
-        query.extend(self.through_millis.map(|millis| ("through_millis", millis.to_string())));
-        query.extend(peer.map(|peer| ("peer", peer.to_owned())));
-        query
-    }
-
-    /// Asks a site for its time and its peers, and changes nothing.
-    async fn greet(&self, peer: Option<&str>) -> Answer {
-        let query = self.query(peer, false);
-        call(&self.request.socket, api::ERASE_OBJECTS).query(&borrowed(&query)).within(STEP_TIMEOUT).send().await
-    }
-
-    async fn run(&self, peer: Option<&str>, erases: bool) -> Answer {
-        all_steps(self.request, || api::ERASE_OBJECTS, &borrowed(&self.query(peer, erases))).await
-    }
-
-    /// Looks at a site again, because a version may have arrived there while the others were erasing.
-    async fn check(&self, peer: Option<&str>, first: Answer) -> Answer {
-        let mut sum = first?;
-        if sum.needs_administrator {
-            return self.run(peer, false).await.map(|now| RemovalStep { needs_administrator: true, ..now });
-        }
-        for repeats in 0..=REPEATS_MAX {
-            let left = self.run(peer, false).await?;
-            (sum.locked, sum.later) = (left.locked, left.later);
-            if !has_found(&left) || !sum.remaining.is_empty() {
-                break;
+    /// Ends the wait of the jobs for the sites that the user has taken over, or has just been told to. Returns the other
+    /// sites for which they wait.
+    async fn hand_over(&self, erasures: &[ErasureReport]) -> Result<BTreeSet<String>, Error> {
+        let mut awaited = BTreeSet::new();
+        for erasure in erasures.iter().filter(|it| !it.id.is_empty()) {
+            for (site, obstacle) in erasure.awaited() {
+                if obstacle.is_temporary() && !self.assume_erased.iter().any(|assumed| assumed == site) {
+                    awaited.insert(site.to_owned());
+                    continue;
+                }
+                let query = [("id", erasure.id.as_str()), ("site", site)];
+                call(&self.request.socket, api::END_ERASURE_WAIT).query(&query).send().await?;
             }
-            if repeats == REPEATS_MAX {
-                sum.remaining.push("Versions keep arriving from another site.".into());
-                break;
+        }
+        Ok(awaited)
+    }
+
+    /// Ends the wait of all unfinished erasures for the sites of `--assume-erased`.
+    async fn end_waits(&self) -> Result<u8, Error> {
+        if !self.yes {
+            return Err(Error::refused(
+                "a site that returns after this can bring the data back; to go ahead, add --yes",
+            ));
+        }
+
+        let mut rows = Vec::new();
+        for site in BTreeSet::from_iter(&self.assume_erased) {
+            let ended =
+                call(&self.request.socket, api::END_ERASURE_WAIT).query(&[("site", site.as_str())]).send().await?;
+            if ended == 0 {
+                return Err(Error::refused(format!("--assume-erased: no erasure is waiting for a site {site:?}")));
             }
-            let again = self.run(peer, true).await?;
-            sum = add(RemovalStep { locked: 0, later: 0, ..sum }, again);
+            let message =
+                format!("it was not checked, and counts as erased on your word in {}", output::count(ended, "erasure"));
+            if !self.request.output.is_data() {
+                say!("ASSUMED  {}", printable(&format!("{site}: {message}")));
+            }
+            rows.push(json!({"site": site, "verdict": Verdict::Assumed, "message": message, "unmatched": []}));
         }
-        Ok(sum)
+        output::data_or(self.request.output, &rows, || ());
+        Ok(exit::OK)
     }
-
-    /// Erases or counts at all sites at once. `here` is this site's greeting.
-    async fn run_at_all_sites(&self, here: &RemovalStep, erases: bool) -> Vec<(String, Answer)> {
-        let peers = here.peers.iter().map(|(site, peer)| (site, Some(peer.as_str())));
-        let sites = Vec::from_iter([(&here.site, None)].into_iter().chain(peers));
-        let mut answers = join_all(sites.iter().map(|(_, peer)| self.run(*peer, erases))).await;
-        if erases {
-            answers = join_all(sites.iter().zip(answers).map(|((_, peer), first)| self.check(*peer, first))).await;
-        }
-        sites.into_iter().map(|(site, _)| site.clone()).zip(answers).collect()
-    }
-
-    /// Returns a sentence if a key that matched nothing is a folder with objects at this site.
-    async fn folder_hint(&self, key: &str) -> Option<String> {
-        let folder = format!("{}/", key.strip_suffix('/').unwrap_or(key));
-        let batch = Batch { keys: vec![&folder], is_prefix: true, through_millis: None, ..self.clone() };
-        let below = batch.run(None, false).await.ok().filter(|below| below.versions + below.locked > 0)?;
-        let (path, at) = (shell_word(&format!("{}/{folder}", self.bucket)), target::option_for(&self.request.socket));
-        let versions = output::count(below.versions + below.locked, "version");
-        Some(format!(
-            "It is a folder with {versions}, which stay. To count them: isthmus object erase {path} --prefix{at}"
-        ))
-    }
-}
-
-fn borrowed<'a>(query: &'a [(&'static str, String)]) -> Vec<(&'static str, &'a str)> {
-    query.iter().map(|(name, value)| (*name, value.as_str())).collect()
 }
 
 /// Greets each peer once for each bucket, and returns the answers of those that gave one.
@@ -202,6 +164,10 @@ fn latest_site_time(here: &[RemovalStep], at_peers: &[RemovalStep]) -> Option<u6
 
 /// Runs the erasure. Exit code: 0 for a plan or if no site has the data any more, and otherwise 1.
 pub(crate) async fn run(args: Args) -> Result<u8, Error> {
+    if args.path.is_empty() {
+        return args.end_waits().await;
+    }
+
     // A mistyped bucket is refused before anything is changed.
     let mut batches = args.batches()?;
     let mut greetings = Vec::new();
@@ -216,25 +182,31 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
     let through_millis = latest_site_time(&greetings, &at_peers).filter(|_| args.yes);
     batches.iter_mut().for_each(|batch| batch.through_millis = through_millis);
 
-    let command = args.command();
+    // All jobs are started before any is followed, so that none depends on this command any longer.
+    let mut erasures = Vec::new();
+    for (batch, here) in batches.iter().zip(&greetings) {
+        let job = if args.yes { batch.start().await? } else { None };
+        erasures.push(match job {
+            Some(job) => job,
+            None => batch.run_once(here).await,
+        });
+    }
+    let followed = batch::follow(&args.request.socket, &mut erasures).await;
+    output::progress("");
+    followed?;
+
     let mut answers = BTreeMap::<String, Answer>::new();
     let mut unmatched = Vec::new();
-    for (batch, here) in batches.iter().zip(&greetings) {
-        let mut found = BTreeMap::from_iter(batch.run_at_all_sites(here, args.yes).await);
-        for site in Vec::from_iter(found.values().flatten().flat_map(|sum| sum.peers.keys().cloned())) {
-            found
-                .entry(site)
-                .or_insert_with(|| Err(Error::Refused(format!("it is not a direct peer; run there: {command}"))));
-        }
-
-        for key in batch.keys.iter().filter(|key| !found.values().flatten().any(|sum| sum.matched.contains(**key))) {
+    for (batch, erasure) in batches.iter().zip(&erasures) {
+        let sites = &erasure.progress.sites;
+        for key in batch.keys.iter().filter(|key| !sites.values().any(|site| site.found.matched.contains(**key))) {
             let hint = if args.prefix { None } else { batch.folder_hint(key).await };
             unmatched.push((format!("{}/{key}", batch.bucket), hint));
         }
 
-        for (site, answer) in found {
+        for (site, SiteErasure { found, failure }) in sites.clone() {
             let before = answers.remove(&site).unwrap_or(Ok(RemovalStep::default()));
-            answers.insert(site, before.and_then(|before| Ok(add(before, answer?))));
+            answers.insert(site, before.and_then(|before| failure.map_or(Ok(before.plus(found)), Err)));
         }
     }
 
@@ -255,6 +227,20 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
             say!(
                 "Once you have erased the data at the UNKNOWN sites, or if their drives no longer exist, run: {command}"
             );
+        }
+    }
+
+    let awaited = args.hand_over(&erasures).await?;
+    if !args.request.output.is_data() {
+        let at = target::option_for(&args.request.socket);
+        for site in awaited.iter().map(|site| printable(site)) {
+            say!(
+                "The erasure continues by itself at {site}, and `isthmus status` shows it until then. If that site is gone, run: {}{at}",
+                end_wait_command(&site)
+            );
+        }
+        if args.yes && !open.is_empty() && erasures.iter().any(|it| it.id.is_empty()) {
+            say!("This site cannot continue an erasure by itself until it is upgraded, so repeat the command.");
         }
     }
 

@@ -93,6 +93,16 @@ impl<'a, T: DeserializeOwned> Call<'a, T> {
         }
     }
 
+    /// Like [`Call::send`], but returns `None` if the site lacks the operation, or what the request names.
+    pub async fn send_if_supported(mut self) -> Result<Option<T>, Error> {
+        let (status, body) = self.exchange().await?;
+        match status {
+            StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED => Ok(None),
+            _ if status.is_client_error() => Err(Error::refused(String::from_utf8_lossy(&body).trim())),
+            _ => self.parse(status, &body).map(Some).map_err(Error::Unknown),
+        }
+    }
+
     /// Sends the request, for a caller that treats all failures alike.
     pub async fn read(mut self) -> anyhow::Result<T> {
         let (status, body) = self.exchange().await.map_err(Error::into_cause)?;

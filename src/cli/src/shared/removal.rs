@@ -29,30 +29,12 @@ pub(crate) async fn all_steps(
             repeats += 1;
             continue;
         }
-        sum = add(sum, step?);
+        sum = sum.plus(step?);
         if sum.next.is_none() {
             return Ok(sum);
         }
         output::progress(&format!("{} so far", amount(&sum)));
     }
-}
-
-/// Adds the sum so far to the result of a later step.
-pub(crate) fn add(sum: RemovalStep, mut step: RemovalStep) -> RemovalStep {
-    step.versions = step.versions.saturating_add(sum.versions);
-    step.bytes = step.bytes.saturating_add(sum.bytes);
-    step.unsent = step.unsent.saturating_add(sum.unsent);
-    step.waiting = step.waiting.saturating_add(sum.waiting);
-    step.locked = step.locked.saturating_add(sum.locked);
-    step.uploads = step.uploads.saturating_add(sum.uploads);
-    step.remnants = step.remnants.saturating_add(sum.remnants);
-    step.later = step.later.saturating_add(sum.later);
-    step.matched.extend(sum.matched);
-    step.needs_administrator |= sum.needs_administrator;
-    step.remaining.extend(sum.remaining);
-    step.remaining.sort();
-    step.remaining.dedup();
-    step
 }
 
 /// Describes how much was removed, such as "3 versions (2 MiB)".

@@ -59,13 +59,13 @@ struct Answer {
     flows: Vec<Flow>,
 }
 
-/// Answers the peers from now on, and returns the work that keeps this site's report current.
+/// Answers the peers from now on, and returns the work that keeps this site's report current and runs its erasures.
 pub fn serve(replicator: Arc<Replicator>) -> impl Future<Output = ()> + Send {
     let site = replicator.clone();
     replicator.channel.serve(TOPIC, move |caller: Caller, question: Question| answer(site.clone(), caller, question));
     super::deletes::serve(&replicator);
-    let partners = super::recoverable::erase::serve(&replicator);
-    Box::pin(async move { tokio::join!(replicator.protection.run(), partners).0 })
+    let erasures = super::recoverable::erase::serve(&replicator);
+    Box::pin(async move { tokio::join!(replicator.protection.run(), erasures).0 })
 }
 
 pub async fn view(replicator: &Replicator, query: SitesQuery) -> SitesReport {

@@ -1,23 +1,26 @@
 //! Distributes a ReplicationJob across the replicators of a site. The leader writes the request to the journal. Each
 //! replicator runs the job for the links it owns (`runner`) and saves its progress there, and the leader merges the
 //! progress into one report. A job therefore survives a change of leader.
+mod leased;
 mod runner;
 
-use crate::outbound::compare::job::{JobEntries, request_key, restore_keys};
+use crate::outbound::compare::job::{JobEntries, erasure_keys, request_key, restore_keys};
 use crate::outbound::links::{ActiveLink, Links};
 use isthmus_journal::{self as journal, Journal};
 use isthmus_report::VerifyReport;
+use isthmus_report::erasure::{ErasureProgress, ErasureReport, ErasureRequest};
 use isthmus_report::job::JobRequest;
 use isthmus_report::restore::RestoreReport;
 use isthmus_rule::plan::{LinkName, LinkView};
 use isthmus_rule::request::job::narrow_prefix;
+pub(crate) use leased::LeasedJobs;
 pub(crate) use runner::JobRunner;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::Clock;
 use tokio::sync::{Mutex, MutexGuard, watch};
 
-/// Keeps a site's ReplicationJobs and restores in the journal, and a copy in memory.
+/// Keeps a site's ReplicationJobs, restores and erasures in the journal, and a copy in memory.
 pub struct Jobs {
     journal: Arc<dyn Journal>,
     clock: Arc<dyn Clock>,
@@ -25,12 +28,15 @@ pub struct Jobs {
     entries: watch::Sender<JobEntries>,
     /// Held while the journal is read or written, so that a reload cannot restore an entry that was just replaced.
     journal_access: Mutex<()>,
+    /// Held while the request of an erasure is read and changed. It is taken before `journal_access`.
+    pub(crate) erasure_requests: Mutex<()>,
 }
 
 impl Jobs {
     /// Creates an empty set of jobs. [`Jobs::begin_reload`] loads them.
     pub(crate) fn new(journal: Arc<dyn Journal>, clock: Arc<dyn Clock>, links: Arc<Links>) -> Self {
-        Jobs { journal, clock, links, entries: watch::Sender::default(), journal_access: Mutex::default() }
+        let (journal_access, erasure_requests) = Default::default();
+        Jobs { journal, clock, links, entries: watch::Sender::default(), journal_access, erasure_requests }
     }
 
     /// Blocks writes until the returned value is finished or dropped. Call this before reading the journal.
@@ -142,6 +148,41 @@ impl Jobs {
         let [report, cancelled] = restore_keys(id);
         self.write(&report, None).await?;
         self.write(&cancelled, None).await
+    }
+
+    /// Lists the erasures, the oldest first.
+    pub(crate) fn erasures(&self) -> Vec<ErasureReport> {
+        self.entries.borrow().erasures()
+    }
+
+    pub(crate) fn erasure(&self, id: &str) -> Option<ErasureReport> {
+        self.entries.borrow().erasure(id)
+    }
+
+    pub(crate) async fn save_erasure_request(&self, id: &str, request: &ErasureRequest) -> Result<(), journal::Error> {
+        let state = serde_json::to_string(request).expect("the value serializes to JSON");
+        self.write(&erasure_keys(id)[0], Some(state)).await
+    }
+
+    pub(crate) async fn save_erasure_progress(
+        &self,
+        id: &str,
+        progress: &ErasureProgress,
+    ) -> Result<(), journal::Error> {
+        let state = serde_json::to_string(progress).expect("the value serializes to JSON");
+        self.write(&erasure_keys(id)[1], Some(state)).await
+    }
+
+    /// Deletes the expired erasures, and the progress that has outlived its request.
+    pub(crate) async fn forget_erasures(
+        &self,
+        is_expired: &(dyn Fn(&ErasureReport) -> bool + Sync),
+    ) -> Result<(), journal::Error> {
+        let keys = self.entries.borrow().expired_erasure_keys(is_expired);
+        for key in keys {
+            self.write(&key, None).await?;
+        }
+        Ok(())
     }
 
     /// Writes one entry of a job to the journal and to the copy in memory.

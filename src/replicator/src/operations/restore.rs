@@ -13,20 +13,17 @@ mod site;
 mod verdict;
 mod write;
 
-use super::jobs::Jobs;
+use super::jobs::{Jobs, LeasedJobs};
 use crate::error::AdminError;
-use crate::outbound::send::claim::{Claimed, Claims};
-use isthmus_journal::{self as journal, LinkId};
-use isthmus_report::history::{exact_time, read_past_time};
+use crate::outbound::send::claim::Claims;
+use futures::FutureExt;
+use isthmus_report::history::read_past_time;
 use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
 pub(crate) use key_history::versions_read_alike;
 pub(crate) use site::Site;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-use storage_core::worker::{self, Worker};
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 
 /// The most restores and plans that read or write keys at once, and the most that wait for peers.
 const WORKING_MAX: usize = 8;
@@ -35,7 +32,6 @@ const WAITING_MAX: usize = 1_000;
 const FINISHED_MAX: usize = 20;
 /// The suffix of the ID of a restore that a Bucket declares. Its report is kept for as long as the Bucket declares it.
 pub(crate) const DECLARED: &str = "-declared";
-const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Restores {
     pub site: Arc<Site>,
@@ -122,57 +118,13 @@ impl Restores {
 
     /// Runs the site's restores whenever this process gets the lease, until the future is dropped.
     pub async fn run(&self, knows_peers: impl Fn() -> bool) {
-        let worker = Worker::start("restores");
-        loop {
-            if knows_peers() {
-                worker.try_pass("Cannot take over the restores in the journal; will retry.", self.run_pending()).await;
-            }
-            self.jobs.changed(CHECK_EVERY).await;
-        }
-    }
-
-    /// Takes the lease of the site's restores if there are any, and runs them.
-    async fn run_pending(&self) -> Result<(), journal::Error> {
-        if self.pending().is_empty() {
-            return Ok(());
-        }
-        let name = LinkId { rule: "(restores)".into(), bucket: String::new(), peer: String::new() };
-        let _wanted = self.claims.want();
-        let Claimed::Owned(lease) = self.claims.claim(&name, 0).await? else { return Ok(()) };
-
-        // The last holder of the lease may have saved its progress since this process read the journal.
-        let loaded = self.jobs.reload().await;
-        if loaded.is_ok() {
-            self.run_while(|| lease.is_held()).await;
-        }
-
-        self.claims.free(&name, &lease).await;
-        loaded
-    }
-
-    /// Keeps one task for each pending restore, until none is left or the lease is lost. Returning aborts the tasks.
-    async fn run_while(&self, has_lease: impl Fn() -> bool) {
-        let mut tasks = BTreeMap::new();
-        loop {
-            let pending = self.pending();
-            if pending.is_empty() || !has_lease() {
-                return;
-            }
-
-            // This also stops a restore that was cancelled.
-            tasks.retain(|id, _| pending.iter().any(|it| it.id == *id));
-            let now = exact_time(self.site.status.clock.now_millis());
-            worker::progress(format!("{} running at {now}", pending.len()));
-
-            for report in pending {
-                tasks.entry(report.id.clone()).or_insert_with(|| {
-                    let run =
-                        run::Run { site: self.site.clone(), jobs: self.jobs.clone(), report, saved_at: Instant::now() };
-                    AbortOnDropHandle::new(tokio::spawn(worker::inherit(run.finish())))
-                });
-            }
-            self.jobs.changed(CHECK_EVERY).await;
-        }
+        let pending = || BTreeMap::from_iter(self.pending().into_iter().map(|it| (it.id.clone(), it)));
+        let work = |report: RestoreReport| {
+            let run = run::Run { site: self.site.clone(), jobs: self.jobs.clone(), report, saved_at: Instant::now() };
+            run.finish().boxed()
+        };
+        let (jobs, claims) = (&*self.jobs, &self.claims);
+        LeasedJobs { name: "restores", jobs, claims, pending: &pending, work: &work }.run(knows_peers).await;
     }
 
     fn pending(&self) -> Vec<RestoreReport> {

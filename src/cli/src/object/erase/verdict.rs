@@ -1,6 +1,7 @@
 //! Judges what an erasure has achieved at one site. Pure.
 use crate::shared::output::{bytes, count};
-use crate::shared::socket::Error;
+use isthmus_replicator::commands::recoverable::erase::round::Answer;
+use isthmus_report::erasure::ErasureFailure;
 use isthmus_report::recoverable::RemovalStep;
 use serde::Serialize;
 
@@ -17,14 +18,9 @@ pub(super) enum Verdict {
     Assumed,
 }
 
-/// Whether a site had anything that can be erased.
-pub(super) fn has_found(sum: &RemovalStep) -> bool {
-    sum.versions > 0 || sum.uploads > 0 || sum.remnants > 0
-}
-
 fn describe_found(sum: &RemovalStep) -> String {
     let parts = [
-        (sum.versions > 0 || !has_found(sum))
+        (sum.versions > 0 || !sum.has_found())
             .then(|| format!("{} ({})", count(sum.versions, "version"), bytes(sum.bytes))),
         (sum.uploads > 0).then(|| count(sum.uploads, "unfinished upload")),
         (sum.remnants > 0).then(|| format!("what was left of {}", count(sum.remnants, "deleted version"))),
@@ -32,13 +28,21 @@ fn describe_found(sum: &RemovalStep) -> String {
     Vec::from_iter(parts.into_iter().flatten()).join(", ")
 }
 
+/// Says why a site has not answered. `command` is what its own administrator would run.
+pub(super) fn reason(failure: &ErasureFailure, command: &str) -> String {
+    match failure {
+        ErasureFailure::Unavailable(why) | ErasureFailure::Refused(why) => why.clone(),
+        ErasureFailure::NotAPeer => format!("it is not a direct peer; run there: {command}"),
+    }
+}
+
 /// Judges one site's answer. `command` is what its own administrator would run.
-pub(super) fn judge(answer: &Result<RemovalStep, Error>, is_done: bool, command: &str) -> (Verdict, String) {
+pub(super) fn judge(answer: &Answer, is_done: bool, command: &str) -> (Verdict, String) {
     let sum = match answer {
         Ok(sum) => sum,
-        Err(error) => return (Verdict::Unknown, format!("it may still have the data: {}", error.reason())),
+        Err(failure) => return (Verdict::Unknown, format!("it may still have the data: {}", reason(failure, command))),
     };
-    let (verdict, mut message) = match (has_found(sum), describe_found(sum)) {
+    let (verdict, mut message) = match (sum.has_found(), describe_found(sum)) {
         (true, found) if sum.needs_administrator => {
             (Verdict::Remains, format!("{found}; its administrator must run: {command}"))
         }

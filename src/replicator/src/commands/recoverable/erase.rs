@@ -1,7 +1,10 @@
-//! Erases objects here and at peers.
+//! Runs single steps of an erasure, here and at peers. `round` and `job` decide which steps run.
 //!
 //! A peer may erase only where its administrators are administrators anyway. Any other peer of the bucket just learns how much is
 //! left, and a member or former peer whether there is such a bucket.
+pub mod job;
+pub mod round;
+
 use super::{Removal, partners, step_of};
 use crate::Replicator;
 use crate::error::AdminError;
@@ -85,7 +88,10 @@ async fn erase_at(replicator: &Replicator, peer: &str, mut asked: Removal) -> Re
     }
 
     let answer = replicator.channel.call(peer, TOPIC, &asked, STEP_TIMEOUT).await;
-    answer.map_err(|error| AdminError::Unavailable(error.to_string()))
+    answer.map_err(|error| match error {
+        CallError::Refused(_) | CallError::Unsupported => AdminError::Conflict(error.to_string()),
+        CallError::Unreachable(_) | CallError::Unavailable(_) => AdminError::Unavailable(error.to_string()),
+    })
 }
 
 /// Runs one step in this site's store, and names the sites that may have the objects too.
@@ -130,11 +136,19 @@ fn peers_of(replicator: &Replicator, bucket: &str, key: Option<&str>) -> BTreeMa
     names.into_iter().map(|name| (partners::site_of(&set, &name), name)).collect()
 }
 
-/// Answers the peers from now on. The future records which sites replicate each bucket.
+/// Answers the peers from now on. The future runs the site's erasures, and records which sites replicate each bucket.
 pub(crate) fn serve(replicator: &Arc<Replicator>) -> impl Future<Output = ()> + Send + use<> {
     let site = replicator.clone();
     replicator.channel.serve(TOPIC, move |caller, asked| answer(site.clone(), caller, asked));
-    partners::record(replicator.clone())
+    let replicator = replicator.clone();
+    async move {
+        tokio::join!(partners::record(replicator.clone()), job::run(replicator));
+    }
+}
+
+/// Whether the site knows its rules and members, without which it cannot tell who may erase, or who has the data.
+fn knows_peers(replicator: &Replicator) -> bool {
+    replicator.is_ready() && !replicator.members.is_loading()
 }
 
 /// Runs one step of an erasure for a peer, as far as that is permitted.
@@ -143,6 +157,9 @@ async fn answer(replicator: Arc<Replicator>, caller: Caller, mut asked: Removal)
     let refused =
         || CallError::Refused("it does not replicate all of these keys with this site; run the command there".into());
     replicator.channel.until_released(&caller.peer).await?;
+    if !knows_peers(&replicator) {
+        return Err(CallError::Unavailable("the site is starting or stopping".into()));
+    }
 
     // Without a bucket, the drives have not been checked.
     let absent =

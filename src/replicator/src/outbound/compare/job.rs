@@ -3,6 +3,7 @@
 //!
 //! Progress is stored with the link's epoch, a number that increases with each new owner of the link. The progress with the
 //! highest epoch wins. A replicator never reports progress for a link that another process owns.
+use isthmus_report::erasure::ErasureReport;
 use isthmus_report::job::JobRequest;
 use isthmus_report::restore::{RestoreReport, RestoreState};
 use isthmus_report::verification::Outcome;
@@ -16,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const ROOT: &str = "job/";
 /// `restore/<id>` is the report of a restore, and `restore/<id>/cancelled` stops it.
 const RESTORES: &str = "restore/";
+/// `erasure/<id>` is the request of an erasure, and `erasure/<id>/progress` what it has achieved.
+const ERASURES: &str = "erasure/";
 /// A link without progress for this long has no owner. Moving a claim and starting a replicator take less.
 const QUIET_MAX_MS: u64 = 60_000;
 
@@ -33,6 +36,11 @@ pub(crate) fn restore_keys(id: &str) -> [String; 2] {
     [format!("{RESTORES}{id}"), format!("{RESTORES}{id}/cancelled")]
 }
 
+/// The journal keys of an erasure's request, which commands write, and of its progress, which the lease's holder writes.
+pub(crate) fn erasure_keys(id: &str) -> [String; 2] {
+    [format!("{ERASURES}{id}"), format!("{ERASURES}{id}/progress")]
+}
+
 /// The progress of a job on one link.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct LinkProgress {
@@ -48,8 +56,8 @@ pub(crate) struct JobEntries(BTreeMap<String, String>);
 impl JobEntries {
     /// Extracts the ReplicationJob entries from `states`, the key-value entries saved in the journal.
     pub(crate) fn of(states: &[(String, String)]) -> Self {
-        let of_jobs = states.iter().filter(|(subject, _)| subject.starts_with(ROOT) || subject.starts_with(RESTORES));
-        JobEntries(of_jobs.cloned().collect())
+        let is_of_job = |subject: &str| [ROOT, RESTORES, ERASURES].into_iter().any(|root| subject.starts_with(root));
+        JobEntries(states.iter().filter(|(subject, _)| is_of_job(subject)).cloned().collect())
     }
 
     pub(crate) fn restores(&self) -> Vec<RestoreReport> {
@@ -60,6 +68,36 @@ impl JobEntries {
             report.state = RestoreState::Cancelled;
         }
         all
+    }
+
+    /// Every erasure that has an entry, be it a request or progress.
+    fn erasure_ids(&self) -> BTreeSet<&str> {
+        self.0.keys().filter_map(|subject| subject.strip_prefix(ERASURES)?.split('/').next()).collect()
+    }
+
+    pub(crate) fn erasures(&self) -> Vec<ErasureReport> {
+        self.erasure_ids().into_iter().filter_map(|id| self.erasure(id)).collect()
+    }
+
+    /// Returns an erasure. One whose progress is unreadable begins again.
+    pub(crate) fn erasure(&self, id: &str) -> Option<ErasureReport> {
+        let [request, progress] = erasure_keys(id).map(|key| self.0.get(&key));
+        let request = serde_json::from_str(request?).ok()?;
+        let progress = progress.and_then(|state| serde_json::from_str(state).ok()).unwrap_or_default();
+        Some(ErasureReport { id: id.into(), request, progress })
+    }
+
+    /// The keys of the expired erasures, and of those that were only partly deleted. Each request comes before its progress,
+    /// without which it would run again.
+    pub(crate) fn expired_erasure_keys(&self, is_expired: impl Fn(&ErasureReport) -> bool) -> Vec<String> {
+        let mut keys = Vec::new();
+        for id in self.erasure_ids() {
+            let [request, progress] = erasure_keys(id);
+            if !self.0.contains_key(&request) || self.erasure(id).is_some_and(|it| is_expired(&it)) {
+                keys.extend([request, progress]);
+            }
+        }
+        keys
     }
 
     /// Sets the entry under `key`, or removes it with `None`.
@@ -163,6 +201,20 @@ mod tests {
         assert_eq!(jobs.progress("u", "c"), None);
         assert_eq!(jobs.uids(), ["u", "uu"].into());
         assert_eq!(jobs.request("u"), None);
+    }
+
+    #[test]
+    fn an_expired_erasure_is_forgotten_whole_and_so_is_progress_without_a_request() {
+        let states = [
+            ("erasure/1", r#"{"bucket":"old"}"#),
+            ("erasure/2", r#"{"bucket":"new"}"#),
+            ("erasure/2/progress", r#"{"answered":3}"#),
+            ("erasure/3/progress", "{}"),
+        ];
+        let jobs = JobEntries::of(&states.map(|(subject, state)| (subject.to_string(), state.to_string())));
+        assert_eq!(Vec::from_iter(jobs.erasures().iter().map(|it| it.progress.answered)), [0, 3]);
+        let expired = jobs.expired_erasure_keys(|it| it.request.bucket == "old");
+        assert_eq!(expired, ["erasure/1", "erasure/1/progress", "erasure/3", "erasure/3/progress"]);
     }
 
     #[test]

@@ -94,7 +94,7 @@ impl DeleteLog {
     pub fn record_command(&self, operation: &str, target: &str, time_millis: u64, by: impl FnOnce() -> DeleteAuthor) {
         let effect = match operation {
             "StartRestore" | "AcceptLateWrites" => DeleteEffect::RestoreStarted,
-            "EraseObjects" => DeleteEffect::EraseStarted,
+            "StartErasure" | "EraseObjects" => DeleteEffect::EraseStarted,
             "FreeBucket" => DeleteEffect::FreeStarted,
             _ => return,
         };
