@@ -9,12 +9,12 @@ pub use crate::request::read::history::{HistoryPage, HistoryQuery, Position, WIT
 pub(crate) use message::Stage;
 pub use message::{
     BucketSpace, Counted, Erase, EraseStep, Erased, Free, FreeOld, FreeWritten, Freed, FreedOld, Incarnation,
-    OPERATION, Recoverable, Removal, Request, Response,
+    OPERATION, Ownership, Recoverable, Removal, Request, Response,
 };
 
 use crate::metadata::bucket::Buckets;
 use crate::metadata::bucket::document::DocumentKind;
-use crate::metadata::bucket::earlier_settings::{PastSettings, RISKY};
+use crate::metadata::bucket::earlier_settings::{PastSettings, RISKY, changed_at};
 use crate::metadata::bucket::kept::Kept;
 use crate::metadata::bucket::quota::Usage;
 use crate::metadata::bucket::state::{DAY_MILLIS, RecoveryWindow, Sharing, StoredBucket};
@@ -125,6 +125,11 @@ impl Windows {
                 complete_since_millis: held.recovery_window().map(|window| window.start_millis(now).max(freed_millis)),
                 object_lock: held.bucket.lock.is_some(),
                 settings_millis: RISKY.into_iter().filter_map(changed).collect(),
+                owner: Some(Ownership {
+                    user: held.bucket.owner.clone(),
+                    team: held.team().cloned(),
+                    assigned_millis: changed_at(&held, Setting::Team),
+                }),
             });
         }
         Ok(all)
@@ -137,14 +142,24 @@ impl Windows {
         all.find(|it| it.bucket.id.0.to_string() == id).ok_or(Error::NoSuchBucket(name.into()))
     }
 
-    /// Lists the settings of a live or deleted bucket that have changed since a time.
+    /// Lists the settings of a live or deleted bucket that have changed since a time. A bucket that was created later is
+    /// compared with the one that had its name then.
     pub(crate) async fn setting_changes(
         &self,
         name: &str,
         id: &str,
         since_millis: u64,
     ) -> Result<Vec<SettingChange>, Error> {
-        Ok(self.buckets.settings_at(&self.incarnation(name, id).await?, since_millis).await?.changes)
+        let held = self.incarnation(name, id).await?;
+        if held.bucket.created_millis > since_millis {
+            let deleted = self.buckets.deleted(Some(name)).await?;
+            let then = incarnation_at(&deleted, since_millis, |it| it.held.bucket.created_millis);
+            if let Some(former) = then.filter(|it| it.held.bucket.id != held.bucket.id) {
+                let past = self.buckets.settings_at(&former.held, since_millis).await?;
+                return self.buckets.changes_in_successor(&past, &held.bucket).await;
+            }
+        }
+        Ok(self.buckets.settings_at(&held, since_millis).await?.changes)
     }
 
     /// Creates an empty bucket with the settings that a deleted one had at a time. To other sites it is a new bucket.

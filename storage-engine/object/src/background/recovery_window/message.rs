@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use storage_core::feed::Cursor;
 use storage_core::lifecycle::Amount;
+use storage_core::team_buckets::Team;
 
 /// The name of a [`Request`] in the private API.
 pub const OPERATION: &str = "recovery";
@@ -84,6 +85,20 @@ pub struct Incarnation {
     pub object_lock: bool,
     /// The settings that can expose or delete objects, each with the time of its last change. Only release 0.3 reads this.
     pub settings_millis: Vec<(String, u64)>,
+    /// Its last owner. Release 0.4.0 does not report one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Ownership>,
+}
+
+/// To whom a bucket belongs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ownership {
+    /// The user who created it. Without one, it belongs to the site's first user.
+    pub user: Option<String>,
+    pub team: Option<Team>,
+    /// When it was last assigned to a team, or taken from one. The team with which it was created has a time in 1970.
+    pub assigned_millis: u64,
 }
 
 /// Asks to free what this store removed up to a time. Repeat it with each [`Freed::next`].

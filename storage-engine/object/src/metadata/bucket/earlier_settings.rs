@@ -72,7 +72,7 @@ fn must_stay(copy: &SystemDocument, window_millis: u64, now_millis: u64) -> bool
 }
 
 /// Returns when a setting in the bucket's own system object last changed.
-fn changed_at(held: &StoredBucket, setting: Setting) -> u64 {
+pub(crate) fn changed_at(held: &StoredBucket, setting: Setting) -> u64 {
     let stamp = held.sharing.as_ref().and_then(|sharing| sharing.stamps.get(&setting));
     stamp.map_or(0, |(hlc, _)| Hlc::from_bits(*hlc).millis())
 }
@@ -188,6 +188,39 @@ impl Buckets {
             }
         }
         Ok(past)
+    }
+
+    /// Lists the settings in which a later bucket of the same name differs from the past of a deleted one.
+    pub(crate) async fn changes_in_successor(
+        &self,
+        past: &PastSettings,
+        successor: &Bucket,
+    ) -> Result<Vec<SettingChange>, Error> {
+        let documents = self.stored_documents(successor.id).await?;
+        let (then, now) = (&past.bucket, successor);
+        let retention = |bucket: &Bucket| bucket.lock.and_then(|lock| lock.default_retention);
+
+        // Each setting has its name, whether it differs, and whether it was set at that time.
+        let mut settings = vec![
+            (Setting::Lock.name(), then.lock.is_some() != now.lock.is_some(), then.lock.is_some()),
+            (Setting::Retention.name(), retention(then) != retention(now), retention(then).is_some()),
+            (Setting::Encryption.name(), then.encryption != now.encryption, then.encryption.is_some()),
+            (Setting::Quota.name(), then.quota != now.quota, then.quota != Default::default()),
+        ];
+        for kind in DocumentKind::ALL.into_iter().filter(|kind| *kind != DocumentKind::Restrictions) {
+            let earlier = past.documents.iter().find(|it| it.document.kind == kind);
+            let [earlier, present] = [earlier, documents.get(&kind)].map(|it| it?.document.text.as_ref());
+            let is_unknown = past.changes.iter().any(|it| it.name == kind.name() && it.revival == Revival::LeftOut);
+            settings.push((kind.name(), is_unknown || earlier != present, is_unknown || earlier.is_some()));
+        }
+
+        let changed = settings.into_iter().filter(|(_, differs, _)| *differs);
+        let changes = changed.map(|(name, _, was_set)| SettingChange {
+            name: name.into(),
+            revival: if was_set { Revival::Earlier } else { Revival::Unset },
+            locks: name == Setting::Retention.name() && retention(now).is_some(),
+        });
+        Ok(changes.collect())
     }
 
     /// Frees the copies of a name that have left its window, which now lasts `window_millis`. Returns whether any stay.
