@@ -4,6 +4,7 @@ pub mod bucket_windows;
 pub mod default_window;
 pub mod erasure;
 pub mod from_peers;
+pub mod plans;
 pub mod restore;
 pub mod space;
 pub mod views;

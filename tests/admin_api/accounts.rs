@@ -122,6 +122,8 @@ async fn a_condition_limits_admin_actions_to_one_bucket() {
         ("GET /locks?bucket=other", 403),
         (r#"POST /restores {"bucket":"photos","to":"1s"}"#, 200),
         (r#"POST /restores {"bucket":"photos","to":"1s","into":"other"}"#, 403),
+        ("GET /restores/keys?bucket=photos&id=none", 404),
+        ("GET /restores/keys?bucket=photos&id=none&into=other", 403),
         ("POST /replicate?bucket=photos&peer=ams", 403),
         ("GET /accounts", 403),
         ("GET /store?bucket=photos", 403),

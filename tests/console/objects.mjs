@@ -90,14 +90,28 @@ await run({
     assert.equal(await admin.page.getByLabel("Age or time").inputValue(), "2027-01-04T06:37:17+09:00");
     await admin.follow("Browse before", admin.page.locator("tbody tr").first());
     await admin.sees("a <b>.txt");
+    await admin.sees("Deleted since");
     await admin.inspect("past-folder");
     await admin.click("Restore to this time");
     await admin.follow("Show the plan");
     await admin.sees("Nothing has been changed yet.");
+    await admin.follow("List the files");
+    await admin.sees("a <b>.txt");
     await admin.inspect("restore-plan");
+
+    // A file that the plan did not show stops the restore, which becomes a new plan.
+    const firstPlan = admin.page.url();
+    await admin.put(bucket, "past/new.txt", "new");
     await admin.confirm("Restore");
-    await admin.sees("1 undeleted");
+    await admin.sees("has changed since the plan");
+    assert.equal(await admin.read(bucket, "past/new.txt"), "new");
+    await admin.confirm("Restore");
+    await admin.sees("1 undeleted, 1 deleted");
     assert.equal(await admin.read(bucket, "past/a <b>.txt"), "good");
+
+    await admin.page.goto(firstPlan);
+    await admin.sees("It has been used.");
+    assert.equal(await admin.page.getByRole("button", { name: "Restore", exact: true }).count(), 0);
   },
 
   async "an object is shared, tagged and retained"() {

@@ -253,7 +253,7 @@ async fn a_doubtful_time_an_empty_result_and_a_full_quota_change_nothing() {
     assert_contains(&restore(fra, "40d --yes", 1).await, &["REFUSED", "the earliest time"]);
     assert_contains(&restore(fra, &format!("{empty} --yes"), 1).await, &["REFUSED", "has no objects"]);
     let refusal = restore(fra, &format!("{good} --yes"), 1).await;
-    assert_eq!(refusal.matches("run: ").count(), 1, "only a larger quota helps: {refusal}");
+    assert_contains(&refusal, &["REFUSED", "needs a larger quota", "To restore once the quota is raised"]);
     assert_all_have(&sites, "a=bad").await;
     assert_contains(&paste(fra, &refusal).await, &["size 11"]);
     restore(fra, &format!("{good} --yes"), 0).await;

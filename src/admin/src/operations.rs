@@ -24,7 +24,7 @@ use isthmus_report::migration::MigrationReport;
 use isthmus_report::recoverable::RemovalStep;
 use isthmus_report::requests::RequestRate;
 use isthmus_report::resources::{LagHistory, ResourceReport, RuleOutcome};
-use isthmus_report::restore::RestoreReport;
+use isthmus_report::restore::{PlannedKeys, RestoreReport};
 use isthmus_report::site_replication::SiteReplicationReport;
 use isthmus_report::sites::SitesReport;
 use isthmus_report::software::SoftwareReport;
@@ -149,6 +149,7 @@ declare! {
     LIST_DELETED_BUCKETS: GET "/deleted-buckets" => Vec<String>;
     START_RESTORE: POST "/restores" => RestoreReport;
     LIST_RESTORES: GET "/restores" => Vec<RestoreReport>;
+    LIST_PLANNED_KEYS: GET "/restores/keys" => PlannedKeys;
     CANCEL_RESTORES: DELETE "/restores" => usize;
     RELEASE_DELETES: POST "/release" => ReleaseReport;
     DROP_CONSUMER: POST "/consumers/drop" => DroppedConsumer;

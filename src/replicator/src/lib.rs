@@ -240,7 +240,7 @@ impl Replicator {
         inbound::receive::ordered::serve(&receive, &channel);
         inbound::receive::history::serve(&receive, received.clone(), &channel);
         let restoring = with_clones! {
-            operations::restore::Site { status, elsewhere, received, members, connections, channel, outages, comparer }
+            operations::restore::Site { status, elsewhere, received, members, connections, channel, comparer }
         };
         let restores = Arc::new(operations::restore::Restores::new(restoring, jobs.clone(), shared.claims.clone()));
         Replicator {

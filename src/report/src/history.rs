@@ -6,6 +6,7 @@ pub use time::{NotPast, TimeError, read_past_time, read_time};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The most periods of a timeline. It fits on one screen.
 const PERIODS_MAX: usize = 24;
@@ -40,6 +41,9 @@ pub struct Timeline {
     pub periods: Vec<Period>,
     /// The earliest time that can be restored completely, in Unix milliseconds; absent without a recovery window.
     pub complete_since: Option<u64>,
+    /// When the bucket was deleted, in Unix milliseconds; absent while a bucket has its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted_at: Option<u64>,
     /// The key after which the next page begins; absent on the last page.
     pub next: Option<String>,
 }
@@ -103,8 +107,20 @@ pub struct PastFolder {
     pub at: u64,
     pub folders: Vec<String>,
     pub objects: Vec<PastObject>,
+    /// What has become of those `objects` that clients no longer read as they were, by key.
+    #[serde(default)]
+    pub since: BTreeMap<String, ChangeSince>,
     /// The key after which the next page begins; absent on the last page.
     pub next: Option<String>,
+}
+
+/// What has become of an object since an earlier time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ChangeSince {
+    /// It was overwritten, or has other tags.
+    Changed,
+    Deleted,
 }
 
 /// An object as it was.

@@ -1,4 +1,8 @@
 //! The request to restore a bucket to an earlier time, and its report. The journal stores the report as the job's state.
+mod plan;
+
+pub use plan::{ApprovedPlan, PlannedChange, PlannedKey, PlannedKeys, QuotaNeed, QuotaUse};
+
 use super::history::exact_time;
 use isthmus_support::words::{bytes, count, printable};
 use schemars::JsonSchema;
@@ -30,12 +34,22 @@ pub struct RestoreRequest {
     pub force: bool,
     /// Carries out the plan. Without this, nothing changes.
     pub apply: bool,
+    /// The ID of the plan to carry out. The restore is refused if it would delete or revert anything that this plan did not
+    /// show. Default: the last plan of the same request, if it is less than an hour old and has not been carried out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
 }
 
 impl RestoreRequest {
     /// The bucket that is written to.
     pub fn target(&self) -> &str {
         self.into.as_deref().unwrap_or(&self.bucket)
+    }
+
+    /// Whether both requests restore the same keys in the same way, whatever their times.
+    pub fn selects_like(&self, other: &RestoreRequest) -> bool {
+        (&self.bucket, &self.prefix, &self.from, &self.into) == (&other.bucket, &other.prefix, &other.from, &other.into)
+            && (self.undelete, self.versions) == (other.undelete, other.versions)
     }
 }
 
@@ -50,7 +64,7 @@ pub enum RestoreState {
     Waiting,
     /// The plan is ready, and nothing more was requested.
     Planned,
-    /// The plan has objections, so nothing was changed.
+    /// The plan has objections, exceeds the approved one or needs a larger quota, so nothing was changed.
     Refused,
     /// A comparison has found every object as it was, at this site and at its peers.
     Restored,
@@ -63,6 +77,11 @@ pub enum RestoreState {
 impl RestoreState {
     pub fn is_running(self) -> bool {
         matches!(self, Self::Planning | Self::Restoring | Self::Waiting)
+    }
+
+    /// Whether the report is a finished plan, which a later request can carry out.
+    pub fn is_plan(self) -> bool {
+        matches!(self, Self::Planned | Self::Refused)
     }
 }
 
@@ -89,6 +108,9 @@ pub struct RestoreCounts {
     /// The keys of which the stored data cannot tell the state at that time. Only the plan counts them.
     #[serde(skip_serializing_if = "is_zero")]
     pub uncertain: u64,
+    /// The new versions: the objects and earlier versions that come back under another version ID.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub new_ids: u64,
     /// The size of the new versions.
     pub bytes: u64,
     /// The first skipped keys, each with the reason.
@@ -156,6 +178,24 @@ pub struct RestoreReport {
     /// The peers that receive the new versions from this site.
     pub peers: Vec<String>,
     pub plan: RestoreCounts,
+    /// A digest of the objects that the plan deletes or reverts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
+    /// The earlier plan that this restore carries out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub approved: Option<ApprovedPlan>,
+    /// Whether the restore was refused because it would do more than `approved` showed. The report is then a new plan.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub exceeds_approved: bool,
+    /// Whether the bucket has had another owner since that time, which is one of the `objections`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_other_owner: bool,
+    /// How much of the bucket's quota the plan needs; absent if no quota limits it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quota: Option<QuotaNeed>,
+    /// The waiting restores that end when this one begins to write: the ID of each, and the time that it restores.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub replaces: BTreeMap<String, u64>,
     pub done: RestoreCounts,
     /// The comparison that decided the final state.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -178,7 +218,7 @@ pub struct RestoreReport {
     /// Whether a peer cannot confirm them until an operator acts. `behind` says what to do.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_action: bool,
-    /// Why the restore has failed, or is being retried.
+    /// Why the restore has failed, is being retried, or was cancelled by another one.
     pub error: Option<String>,
 }
 
@@ -234,23 +274,52 @@ impl RestoreReport {
         ))
     }
 
-    /// Returns the sentences that say what carrying out the plan involves.
+    /// Returns the sentences that say what carrying out the plan involves or, after that, what else it has changed.
     pub fn consequences(&self) -> Vec<String> {
-        let sites = [&["this site".to_owned()], &self.peers[..]].concat().join(" and at ");
-        let size = bytes(self.plan.bytes);
-        let space = format!("The new versions take up to {size} at {sites}, and begin a new expiry period.");
-        let created = self.creates_bucket.then(|| format!("Bucket {} will be created.", self.request.target()));
-        created
-            .into_iter()
-            .chain((self.plan.reverted + self.plan.undeleted + self.plan.versions > 0).then_some(space))
-            .collect()
+        let is_plan = self.state.is_plan();
+        let counts = if is_plan { &self.plan } else { &self.done };
+        let mut lines = Vec::new();
+
+        if is_plan && self.creates_bucket {
+            lines.push(format!("Bucket {} will be created.", self.request.target()));
+        }
+        for to in self.replaces.values() {
+            let verb = if is_plan { "Carrying this out replaces" } else { "This has replaced" };
+            lines.push(format!("{verb} the restore to {}, which was waiting for peers.", exact_time(*to)));
+        }
+
+        // A report without a digest is from release 0.4.0, which restores objects differently.
+        let returned = counts.reverted + counts.undeleted + counts.versions;
+        if returned == 0 || self.digest.is_none() {
+            return lines;
+        }
+
+        if is_plan && counts.new_ids > 0 {
+            let sites = [&["this site".to_owned()], &self.peers[..]].concat().join(" and at ");
+            lines.push(format!("The new versions take up to {} at {sites}.", bytes(counts.bytes)));
+            lines.extend(self.quota.as_ref().map(QuotaNeed::describe));
+        }
+        let ids = match counts.new_ids {
+            0 => "All keep their version IDs.".into(),
+            1 => "1 gets a new version ID.".into(),
+            number => format!("{number} get a new version ID."),
+        };
+        lines.push(format!("Restored objects keep their Last-Modified, and begin a new expiry period. {ids}"));
+        if !self.peers.is_empty() {
+            lines.push(
+                "Any peer on release 0.4.0 or on an external store shows the date of the restore instead.".into(),
+            );
+        }
+        lines
     }
 
     /// Returns one line for each thing that needs attention.
     pub fn warnings(&self) -> Vec<String> {
         let counts = if self.written_at.is_some() { &self.done } else { &self.plan };
         let RestoreReport { error, objections, doubts, unchecked, changed_settings, behind, .. } = self;
-        let mut lines = [error.as_slice(), objections, doubts, unchecked, changed_settings, behind].concat();
+        let obstacles = self.obstacles();
+        let mut lines =
+            [error.as_slice(), &obstacles, objections, doubts, unchecked, changed_settings, behind].concat();
         lines.extend(
             self.unheard.iter().filter(|_| !self.needs_action).map(|peer| {
                 format!("earlier writes of {peer} may not have arrived yet; to see why, run: isthmus status")

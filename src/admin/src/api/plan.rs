@@ -22,7 +22,7 @@ use storage_s3::admin::AccessQuestion;
 use storage_services::account::AccountRequest;
 
 /// The operations that concern only the bucket in their query. Others that name one also affect peers, teams or the site.
-const SINGLE_BUCKET_OPERATIONS: [&str; 9] = [
+const SINGLE_BUCKET_OPERATIONS: [&str; 10] = [
     "CancelRestores",
     "GetQuota",
     "GetTimeline",
@@ -30,6 +30,7 @@ const SINGLE_BUCKET_OPERATIONS: [&str; 9] = [
     "ListKeptVersions",
     "ListLocks",
     "ListPastFolder",
+    "ListPlannedKeys",
     "ListRestores",
     "SetQuota",
 ];
@@ -91,8 +92,13 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
             unchanged
         }
         Handler::ReadHistory => {
-            let conditions = [("s3:prefix".into(), query.get("prefix").unwrap_or_default().into())].into();
-            s3_access.push(AccessQuestion { conditions, ..access_question("s3:ListBucketVersions", &bucket) });
+            // The keys of a plan that writes to another bucket are those of both.
+            let into = query.get("into");
+            only_bucket = only_bucket.filter(|bucket| into.is_none_or(|into| into == bucket));
+            for listed in [bucket.as_str()].into_iter().chain(into) {
+                let conditions = [("s3:prefix".into(), query.get("prefix").unwrap_or_default().into())].into();
+                s3_access.push(AccessQuestion { conditions, ..access_question("s3:ListBucketVersions", listed) });
+            }
             unchanged
         }
         Handler::Restore => {

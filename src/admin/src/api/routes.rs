@@ -75,6 +75,10 @@ fn restores() -> Vec<Route> {
         Route::new(api::LIST_RESTORES, "ListRestores", INSPECT)
             .about("List the running and recent restores, with their plans and progress.")
             .required::<String>("bucket", "The bucket to which they write."),
+        of_history(Route::new(api::LIST_PLANNED_KEYS, "ListPlannedKeys", INSPECT))
+            .about("List a page of the keys that the plan of a restore changes. It also needs s3:ListBucketVersions.")
+            .required::<String>("id", "The plan's ID. The other parameters must be those of its request.")
+            .optional::<String>("into", "The other bucket to which the plan writes."),
         Route::new(api::CANCEL_RESTORES, "CancelRestores", CONFIGURE)
             .about("Stop the running restores, and return their number.")
             .required::<String>("bucket", "The bucket to which they write."),

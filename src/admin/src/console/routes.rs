@@ -131,7 +131,10 @@ fn respond(visit: &mut Visit<'_>, reply: Result<Reply>) -> Response {
             let next = if visit.head.method == Method::GET && wanted != "/" { wanted.as_str() } else { "" };
             (StatusCode::SEE_OTHER, [(LOCATION, url("/login", &[("next", next)]))]).into_response()
         }
-        Err(error) => render(visit, error.status(), "error.html", json!({ "error": error })),
+        Err(error) => {
+            let values = json!({ "error": error, "bucket": visit.params.text("bucket") });
+            render(visit, error.status(), "error.html", values)
+        }
     }
 }
 

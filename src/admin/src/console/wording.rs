@@ -24,6 +24,7 @@ const REWRITES: &[(&str, &str)] = &[
     ("with --scope site --through URL", "with a drill of the whole site, from the command line"),
     (r"^ReplicationRule/\S+ spec\.recoveryPointObjective:", "The lag objective"),
     (r"^ReplicationRule/\S+ spec\.bandwidthLimit:", "The bandwidth limit"),
+    (r"run: isthmus bucket quota \S+( --\w+ \d+)+", "raise it in the bucket's settings"),
     ("see `isthmus status` there", "see the overview there"),
 ];
 

@@ -12,6 +12,7 @@ pub(super) fn routes() -> Router<Arc<Replicator>> {
     Router::new()
         .serve(api::START_RESTORE, start)
         .serve(api::LIST_RESTORES, list)
+        .serve(api::LIST_PLANNED_KEYS, planned_keys)
         .serve(api::CANCEL_RESTORES, cancel)
         .serve(api::GET_TIMELINE, timeline)
         .serve(api::LIST_PAST_FOLDER, folder)
@@ -25,6 +26,10 @@ async fn start(State(replicator): State<Arc<Replicator>>, Json(request): Json<Re
 
 async fn list(State(replicator): State<Arc<Replicator>>, Query(query): Query<Selection>) -> Response {
     RouteGroup::Store.respond(restores::list(&replicator, query).await)
+}
+
+async fn planned_keys(State(replicator): State<Arc<Replicator>>, Query(query): Query<Selection>) -> Response {
+    RouteGroup::Store.respond(restores::planned_keys(&replicator, query).await)
 }
 
 async fn cancel(State(replicator): State<Arc<Replicator>>, Query(query): Query<Selection>) -> Response {

@@ -5,9 +5,9 @@ use crate::shared::output::{self, count};
 use crate::shared::socket::Error;
 use crate::shared::target;
 use isthmus_report::history::{Period, Timeline, exact_time};
-use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
+use isthmus_report::restore::{PlannedKey, RestoreReport, RestoreRequest, RestoreState};
 use isthmus_support::exit;
-use isthmus_support::words::shell_word;
+use isthmus_support::words::{printable, shell_word};
 use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(200);
@@ -38,10 +38,17 @@ pub(crate) struct Args {
     /// Also bring back the noncurrent versions of that time that were permanently deleted. They get new IDs.
     #[arg(long, requires = "to", conflicts_with_all = ["undelete", "into", "from"])]
     versions: bool,
+    /// List the keys that the plan changes. With `-o json`, each follows the plan as a document of its own.
+    #[arg(long, requires = "to", conflicts_with = "yes")]
+    keys: bool,
     /// Carry out the plan. Without this option, nothing changes.
     #[arg(long, requires = "to")]
     yes: bool,
-    /// Go ahead despite the plan's objections, such as an empty result or a time before the recovery window.
+    /// Delete and revert only what this plan showed, or else change nothing. Default: the last plan of the same restore,
+    /// if it is less than an hour old and has not been carried out.
+    #[arg(long, value_name = "ID", requires = "to")]
+    plan: Option<String>,
+    /// Go ahead despite the plan's objections, such as an empty result, a time before the recovery window or another owner.
     #[arg(long, requires = "to")]
     force: bool,
     /// Wait this long for the peers. The restore continues afterwards.
@@ -68,10 +75,21 @@ impl Args {
         let Some(to) = self.to.clone() else { return self.show_timeline().await };
         let (bucket, prefix) = (self.bucket.name.clone(), self.prefix.clone().unwrap_or_default());
         let (from, into) = (self.from.clone(), self.into.clone());
+        // Without --yes, the command that a plan has printed makes a new plan.
+        let plan = if self.yes { self.plan.clone() } else { None };
         let Args { undelete, versions, force, yes: apply, .. } = *self;
-        let request = RestoreRequest { bucket, to, prefix, from, into, undelete, versions, force, apply };
+        let request = RestoreRequest { bucket, to, prefix, from, into, undelete, versions, force, apply, plan };
         let report = self.follow(call(site, api::START_RESTORE).json(&request).send().await?).await?;
+
+        // The command for the next step is the last line, also after a long list of keys.
         output::data_or(format, &report, || self.print(&report));
+        if self.keys && report.state.is_plan() {
+            self.list_keys(&report).await?;
+        }
+        if !format.is_data() {
+            self.print_next_step(&report);
+        }
+
         let has_succeeded = matches!(report.state, RestoreState::Planned | RestoreState::Restored);
         Ok(if has_succeeded { exit::OK } else { exit::DEGRADED })
     }
@@ -124,14 +142,52 @@ impl Args {
             say!("This site is restored. The restore finishes by itself once its peers can follow.");
         }
         report.compared().into_iter().chain(report.left_out()).for_each(|line| say!("{line}"));
-        if matches!(report.state, RestoreState::Planned | RestoreState::Refused) {
-            report.consequences().iter().for_each(|line| say!("{line}"));
-            let force = !report.objections.is_empty();
-            let command = self.command(&RestoreRequest { to, force, ..request.clone() });
-            say!("Nothing was changed. To restore{}, run: {command}", if force { " nevertheless" } else { "" });
-        } else if let Some(undo) = report.undo() {
-            say!("To undo this, run: {}", self.command(&undo));
+        report.consequences().iter().for_each(|line| say!("{line}"));
+    }
+
+    /// Prints the keys of a plan as their pages arrive.
+    async fn list_keys(&self, report: &RestoreReport) -> Result<(), Error> {
+        let (site, format) = (&self.bucket.request.socket, self.bucket.request.output);
+        let RestoreRequest { bucket, prefix, into, .. } = &report.request;
+        let mut after: Option<String> = None;
+        loop {
+            let mut query = vec![("id", report.id.as_str()), ("bucket", bucket.as_str()), ("prefix", prefix.as_str())];
+            query.extend(into.as_deref().map(|into| ("into", into)));
+            query.extend(after.as_deref().map(|after| ("after", after)));
+            let page = call(site, api::LIST_PLANNED_KEYS).query(&query).send().await?;
+
+            for key in &page.keys {
+                output::data_or(format, key, || say_all!(key_line(key) + "\n"));
+            }
+            if page.next.is_none() {
+                return Ok(());
+            }
+            after = page.next;
         }
+    }
+
+    /// Prints the command that carries out a plan, or undoes a restore.
+    fn print_next_step(&self, report: &RestoreReport) {
+        if !report.state.is_plan() {
+            if let Some(undo) = report.undo() {
+                say!("To undo this, run: {}", self.command(&undo));
+            }
+            return;
+        }
+
+        if !self.keys && report.plan.changes() + report.plan.skipped > 0 {
+            say!("To list the keys, add --keys{}.", if report.request.apply { " instead of --yes" } else { "" });
+        }
+        let next = report.next_request();
+        let how = if report.has_other_owner {
+            " into a new bucket"
+        } else if report.lacks_quota() {
+            " once the quota is raised"
+        } else {
+            ""
+        };
+        let despite = if next.force { " nevertheless" } else { "" };
+        say!("Nothing was changed. To restore{despite}{how}, run: {}", self.command(&next));
     }
 
     fn command(&self, request: &RestoreRequest) -> String {
@@ -144,6 +200,7 @@ impl Args {
         {
             line.extend(is_set.then(|| format!(" --{flag}")));
         }
+        line.extend(request.plan.as_ref().map(|id| format!(" --plan={}", shell_word(id))));
         line + " --yes" + &target::option_for(&self.bucket.request.socket)
     }
 
@@ -174,6 +231,9 @@ impl Args {
             Some(since) => say!("HISTORY  bucket {name} can be restored to any time since {since}\n"),
             None => say!("HISTORY  bucket {name} has no recovery window, so permanent deletes cannot be undone\n"),
         }
+        if let Some(at) = timeline.deleted_at.map(exact_time) {
+            say!("The bucket was deleted at {at}. A restore creates it again.\n");
+        }
         let row = |it: &Period| {
             vec![
                 exact_time(it.first.saturating_sub(1)),
@@ -189,7 +249,17 @@ impl Args {
         if !restores.is_empty() {
             say!("\nRecent restores:");
         }
-        restores.iter().for_each(|report| self.print(report));
+        for report in &restores {
+            self.print(report);
+            self.print_next_step(report);
+        }
         Ok(exit::OK)
     }
+}
+
+/// Describes one key of a plan. The key is escaped, so that it cannot add a line or act on the terminal.
+fn key_line(PlannedKey { key, change, note }: &PlannedKey) -> String {
+    let change = format!("{change:?}").to_uppercase();
+    let note = note.as_ref().map(|note| format!("  ({note})")).unwrap_or_default();
+    format!("  {change:<8}  {}{note}", printable(key))
 }

@@ -4,7 +4,7 @@ use crate::error::AdminError;
 use isthmus_backend::recovery_window::RecoverableData;
 use isthmus_report::failover::Role;
 use isthmus_report::history::{KeptVersions, PastFolder, Timeline};
-use isthmus_report::restore::{RestoreReport, RestoreRequest};
+use isthmus_report::restore::{PlannedKeys, RestoreReport, RestoreRequest};
 use serde::Deserialize;
 use storage_core::bucket_pattern::selects;
 
@@ -19,6 +19,8 @@ pub struct Selection {
     since: Option<String>,
     until: Option<String>,
     at: String,
+    id: String,
+    into: Option<String>,
 }
 
 pub async fn start(replicator: &Replicator, request: RestoreRequest) -> Result<RestoreReport, AdminError> {
@@ -39,12 +41,32 @@ pub async fn list(replicator: &Replicator, selection: Selection) -> Result<Vec<R
     Ok(all)
 }
 
+/// Lists a page of the keys of a plan. The caller was authorized for the buckets and the prefix that it has named, so they
+/// must be those of the plan.
+pub async fn planned_keys(replicator: &Replicator, selection: Selection) -> Result<PlannedKeys, AdminError> {
+    let Selection { id, bucket, prefix, into, after, .. } = selection;
+    replicator.jobs.reload().await?;
+
+    let is_meant = |it: &RestoreReport| {
+        let request = &it.request;
+        it.id == id
+            && it.state.is_plan()
+            && request.bucket == bucket
+            && request.prefix == prefix
+            && request.into == into
+    };
+    let Some(plan) = replicator.jobs.restores().into_iter().find(is_meant) else {
+        return Err(AdminError::NotFound(format!("this site has no plan {id} of these keys; make a new plan")));
+    };
+    replicator.restores.site.planned_keys(&plan, after.as_deref()).await
+}
+
 /// Cancels the running restores of a bucket, and returns their number.
 pub async fn cancel(replicator: &Replicator, selection: Selection) -> Result<usize, AdminError> {
     let mut running = list(replicator, selection).await?;
     running.retain(|restore| restore.state.is_running());
     for restore in &running {
-        replicator.jobs.cancel_restore(&restore.id).await?;
+        replicator.jobs.cancel_restore(&restore.id, None).await?;
     }
     Ok(running.len())
 }
@@ -56,6 +78,7 @@ pub async fn timeline(replicator: &Replicator, selection: Selection) -> Result<T
     let time = |text: Option<String>, default| text.map_or(Ok(default), |text| replicator.restores.time(&text));
 
     let mut timeline = keys.timeline(time(since, 0)?..=time(until, u64::MAX)?).await?;
+    timeline.deleted_at = replicator.restores.site.deleted_at(&bucket, from.as_deref()).await?;
     if !is_zoomed {
         timeline.merge_actions();
     }
@@ -65,7 +88,9 @@ pub async fn timeline(replicator: &Replicator, selection: Selection) -> Result<T
 pub async fn folder(replicator: &Replicator, selection: Selection) -> Result<PastFolder, AdminError> {
     let Selection { bucket, prefix, after, at, .. } = selection;
     let keys = replicator.restores.site.history(&bucket, None).keys(&prefix, after.as_deref());
-    keys.folder(replicator.restores.time(&at)?).await
+    let mut page = keys.folder(replicator.restores.time(&at)?).await?;
+    replicator.restores.site.note_changes_since(&bucket, &mut page).await?;
+    Ok(page)
 }
 
 pub async fn kept(replicator: &Replicator, selection: Selection) -> Result<KeptVersions, AdminError> {

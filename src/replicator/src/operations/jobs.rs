@@ -140,8 +140,10 @@ impl Jobs {
         self.write(&restore_keys(&report.id)[0], Some(state)).await
     }
 
-    pub(crate) async fn cancel_restore(&self, id: &str) -> Result<(), journal::Error> {
-        self.write(&restore_keys(id)[1], Some("true".into())).await
+    /// Stops a restore. Its report then shows `why` as its error.
+    pub(crate) async fn cancel_restore(&self, id: &str, why: Option<&str>) -> Result<(), journal::Error> {
+        let state = why.map_or("true".into(), |why| serde_json::json!(why).to_string());
+        self.write(&restore_keys(id)[1], Some(state)).await
     }
 
     pub(crate) async fn forget_restore(&self, id: &str) -> Result<(), journal::Error> {

@@ -2,11 +2,14 @@
 //!
 //! A restore is a job in the journal. Any replicator of the site accepts it, and the one with the lease runs it. Each write
 //! depends on the key's current version, so it is harmless if two replicators overlap.
+mod approval;
 mod archive;
 mod decisions;
 pub(crate) mod history;
 mod key_history;
+mod owners;
 mod plan;
+mod preview;
 mod run;
 mod settings;
 mod site;
@@ -16,6 +19,8 @@ mod write;
 use super::jobs::{Jobs, LeasedJobs};
 use crate::error::AdminError;
 use crate::outbound::send::claim::Claims;
+pub(crate) use approval::DECLARED;
+use approval::{find_plan, write_same_keys};
 use futures::FutureExt;
 use isthmus_report::history::read_past_time;
 use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
@@ -30,8 +35,6 @@ const WORKING_MAX: usize = 8;
 const WAITING_MAX: usize = 1_000;
 /// The most finished restores, and the most finished plans, whose reports are kept.
 const FINISHED_MAX: usize = 20;
-/// The suffix of the ID of a restore that a Bucket declares. Its report is kept for as long as the Bucket declares it.
-pub(crate) const DECLARED: &str = "-declared";
 
 pub(crate) struct Restores {
     pub site: Arc<Site>,
@@ -61,14 +64,14 @@ impl Restores {
         // Another replicator of the site may have accepted a restore.
         let _starting = self.starting.lock().await;
         self.jobs.reload().await?;
-        let (running, finished): (Vec<_>, Vec<_>) =
-            self.jobs.restores().into_iter().partition(|it| it.state.is_running());
+        let all = self.jobs.restores();
+        let (running, finished): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.state.is_running());
         let (waiting, working): (Vec<_>, Vec<_>) =
             running.into_iter().partition(|it| it.state == RestoreState::Waiting);
 
         // A repeated request joins the restore that it has started.
         if let Some(same) = working.iter().find(|it| it.request == request) {
-            return Ok(same.clone());
+            return Ok(RestoreReport::clone(same));
         }
         if working.iter().any(|it| write_same_keys(&request, &it.request)) {
             let remedy = format!("isthmus bucket restore {} --cancel", request.target());
@@ -80,23 +83,19 @@ impl Restores {
             return Err(AdminError::Conflict("too many restores are running; wait until one has ended".into()));
         }
 
-        // A waiting restore would apply its own time to the late writes of peers, so one that this request covers must end.
-        for other in &waiting {
-            let is_covered = other.request.prefix.starts_with(&request.prefix);
-            if is_covered && write_same_keys(&request, &other.request) {
-                self.jobs.cancel_restore(&other.id).await?;
-            }
-        }
+        let suffix = if until.is_some() { DECLARED } else { "" };
+        let id = format!("{began_at}-{}{suffix}", storage_drive::entropy::id().as_simple());
+        let mut report = RestoreReport { id, request, to, began_at, ..RestoreReport::default() };
+        report.approved = find_plan(&report, &all)?;
 
         // Plans and restores are limited separately, so that no number of plans displaces the report of a restore.
-        let undeclared = finished.iter().rev().filter(|it| !it.id.ends_with(DECLARED));
-        for old in undeclared.filter(|it| it.request.apply == request.apply).skip(FINISHED_MAX - 1) {
+        let applies = report.request.apply;
+        let undeclared = finished.into_iter().rev().filter(|it| !it.id.ends_with(DECLARED));
+        let surplus = Vec::from_iter(undeclared.filter(|it| it.request.apply == applies).skip(FINISHED_MAX - 1));
+        for old in surplus {
             self.jobs.forget_restore(&old.id).await?;
         }
 
-        let suffix = if until.is_some() { DECLARED } else { "" };
-        let id = format!("{began_at}-{}{suffix}", storage_drive::entropy::id().as_simple());
-        let report = RestoreReport { id, request, to, began_at, ..RestoreReport::default() };
         self.jobs.save_restore(&report).await?;
         Ok(report)
     }
@@ -130,11 +129,4 @@ impl Restores {
     fn pending(&self) -> Vec<RestoreReport> {
         self.jobs.restores().into_iter().filter(|it| it.state.is_running()).collect()
     }
-}
-
-/// Whether two requests may write the same key. A plan writes none.
-fn write_same_keys(one: &RestoreRequest, other: &RestoreRequest) -> bool {
-    let both_write = one.apply && other.apply;
-    let prefixes_overlap = one.prefix.starts_with(&other.prefix) || other.prefix.starts_with(&one.prefix);
-    both_write && one.target() == other.target() && prefixes_overlap
 }

@@ -25,12 +25,28 @@ pub async fn report(visit: &Visit<'_>) -> Result<Reply> {
     let it = all.iter().find(|it| it.id == visit.params.text("id"));
     let it =
         it.ok_or_else(|| Error::new(StatusCode::NOT_FOUND, "The site no longer has the report of this restore."))?;
-    let values = json!({
+    let used_by = all.iter().rfind(|other| other.approved.as_ref().is_some_and(|plan| plan.id == it.id));
+    let mut values = json!({
         "restore": it, "bucket": it.request.target(), "is_running": it.state.is_running(), "undo": it.undo(),
         "summary": it.summary(), "warnings": it.warnings(), "consequences": it.consequences(),
         "compared": it.compared(), "versions_left_out": it.plan.versions_left_out,
         "done": it.done.changes(), "planned": it.plan.changes(),
+        "is_plan": it.state.is_plan(), "next": it.next_request(), "lacks_quota": it.lacks_quota(),
+        "age_seconds": (visit.now_millis().saturating_sub(it.began_at) / 1000) as f64,
+        "used_by": used_by.map(|other| &other.id), "after": visit.params.text("after"), "keys": null,
     });
+
+    if it.state.is_plan() && visit.params.has("keys") {
+        let RestoreRequest { bucket, prefix, into, .. } = &it.request;
+        let query = [
+            ("id", it.id.as_str()),
+            ("bucket", bucket.as_str()),
+            ("prefix", prefix.as_str()),
+            ("into", into.as_deref().unwrap_or_default()),
+            ("after", visit.params.text("after")),
+        ];
+        values["keys"] = super::section(visit.client.call(api::LIST_PLANNED_KEYS, &query).await);
+    }
     Ok(Reply::Page("restore.html", values))
 }
 
@@ -43,10 +59,10 @@ pub async fn create_key(visit: &Visit<'_>) -> Result<Reply> {
 
 pub async fn start(visit: &Visit<'_>) -> Result<Reply> {
     let [bucket, to, prefix] = ["bucket", "to", "prefix"].map(|name| visit.params.text(name).into());
-    let [from, into] = ["peer", "into"].map(|name| visit.params.typed(name).map(String::from));
+    let [from, into, plan] = ["peer", "into", "plan"].map(|name| visit.params.typed(name).map(String::from));
     let [undelete, versions, force, apply] =
         ["undelete", "versions", "force", "apply"].map(|name| visit.params.has(name));
-    let request = RestoreRequest { bucket, to, prefix, from, into, undelete, versions, force, apply };
+    let request = RestoreRequest { bucket, to, prefix, from, into, undelete, versions, force, apply, plan };
     let report = visit.client.submit(api::START_RESTORE, &[], &request).await?;
     Ok(Reply::Redirect { to: url("/restore", &[("bucket", request.target()), ("id", &report.id)]), notice: None })
 }

@@ -1,30 +1,89 @@
 //! Reads the histories that a restore uses side by side, and decides on one key after another.
+use super::approval::{Loss, Losses};
 use super::archive::Merger;
 use super::history::Keys;
-use super::key_history::Times;
+use super::key_history::{KeyHistory, Times};
 use super::plan::{self, Decision, Pass, Scope, Step};
+use super::site::Site;
 use crate::error::AdminError;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use isthmus_report::restore::RestoreRequest;
 use std::sync::Arc;
 use storage_core::clock::Clock;
 
 /// A cursor over the keys of a restore.
 pub(super) struct Decisions {
-    pub own: Keys,
+    own: Keys,
     /// The history of the peer that the request names.
-    pub peer: Option<(Keys, Merger)>,
+    peer: Option<(Keys, Merger)>,
     /// The history of the bucket that is written to, if that is another one.
-    pub target: Option<Keys>,
-    pub times: Times,
-    pub scope: Scope,
-    pub pass: Pass,
-    pub clock: Arc<dyn Clock>,
+    target: Option<Keys>,
+    times: Times,
+    scope: Scope,
+    pass: Pass,
+    clock: Arc<dyn Clock>,
+    /// The objects among the keys so far that the restore takes from clients.
+    pub losses: Losses,
 }
 
 impl Decisions {
+    /// Joins the histories that the request names, from the key after `after` on.
+    pub async fn new(
+        site: &Site,
+        request: &RestoreRequest,
+        times: Times,
+        pass: Pass,
+        after: Option<&str>,
+    ) -> Result<Decisions, AdminError> {
+        let RestoreRequest { bucket, prefix, from, into, undelete, versions, .. } = request;
+        let keys = |bucket: &str, peer: Option<&str>| site.history(bucket, peer).keys(prefix, after);
+
+        let mut peer = None;
+        if let Some(name) = from {
+            let merger = Merger::new(site.status.store.clone(), bucket, times.to).await?;
+            peer = Some((keys(bucket, Some(name)), merger));
+        }
+        let scope = match (undelete, versions) {
+            (true, _) => Scope::Deleted,
+            (false, true) => Scope::Versions,
+            (false, false) => Scope::Current,
+        };
+        Ok(Decisions {
+            own: keys(bucket, None),
+            peer,
+            target: into.as_ref().map(|into| keys(into, None)),
+            times,
+            scope,
+            pass,
+            clock: site.status.clock.clone(),
+            losses: Losses::default(),
+        })
+    }
+
     /// Decides on the next key that any of the histories has.
     pub async fn next(&mut self) -> Result<Option<(String, Decision)>, AdminError> {
+        let Some((key, source, other)) = self.next_histories().await? else { return Ok(None) };
+        let target = other.as_ref().unwrap_or(&source);
+        if let Some(loss) = Loss::of(&key, &source, target, self.scope) {
+            self.losses.add(&loss);
+        }
+        Ok(Some((key, plan::decide(&source, target, self.scope, self.pass, self.clock.now_millis()))))
+    }
+
+    /// Moves on to the next object that the restore takes from clients.
+    pub async fn next_loss(&mut self) -> Result<Option<Loss>, AdminError> {
+        while let Some((key, source, other)) = self.next_histories().await? {
+            if let Some(loss) = Loss::of(&key, &source, other.as_ref().unwrap_or(&source), self.scope) {
+                self.losses.add(&loss);
+                return Ok(Some(loss));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the history of the next key, and also that in the target if that is another bucket.
+    async fn next_histories(&mut self) -> Result<Option<(String, KeyHistory, Option<KeyHistory>)>, AdminError> {
         let Some(key) = self.next_key().await? else { return Ok(None) };
 
         let mut source = self.own.take(&key, self.times).await?;
@@ -35,9 +94,7 @@ impl Decisions {
         if let Some(keys) = &mut self.target {
             other = Some(keys.take(&key, self.times).await?);
         }
-
-        let target = other.as_ref().unwrap_or(&source);
-        Ok(Some((key, plan::decide(&source, target, self.scope, self.pass, self.clock.now_millis()))))
+        Ok(Some((key, source, other)))
     }
 
     async fn next_key(&mut self) -> Result<Option<String>, AdminError> {

@@ -1,11 +1,11 @@
 //! Takes one restore through its states: planning, restoring, and waiting for the peers, which ends with a comparison.
 //! Each can be repeated after a crash.
-use super::archive::Merger;
+use super::approval;
 use super::decisions::Decisions;
 use super::key_history::Times;
-use super::plan::{self, Pass, Scope, Step, incarnation_at};
-use super::settings;
-use super::site::{Site, check_quota};
+use super::plan::{self, Pass, Step, incarnation_at};
+use super::settings::{self, Target};
+use super::site::{Site, quota_need};
 use super::verdict::Obstacle;
 use super::write::{BYTES_AT_ONCE, Writer};
 use crate::error::AdminError;
@@ -13,9 +13,10 @@ use crate::operations::jobs::Jobs;
 use crate::sharing::members::Sharing;
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use isthmus_backend::recovery_window::{RecoverableData, SettingChange};
-use isthmus_backend::{BucketInfo, Error, ProvisionRequest};
+use isthmus_backend::{BucketInfo, Error, ProvisionRequest, StoreHealth};
 use isthmus_peer::channel::CallError;
-use isthmus_report::restore::{RestoreComparison, RestoreReport, RestoreRequest, RestoreState};
+use isthmus_report::history::exact_time;
+use isthmus_report::restore::{RestoreComparison, RestoreCounts, RestoreReport, RestoreState};
 use isthmus_support::words::count;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +54,14 @@ fn without_history(peer: &str) -> String {
         "{peer} is on an external store, which has no recovery window, so it is unknown whether all of its writes arrived \
          before the bucket was deleted"
     )
+}
+
+/// Counts a step, and the versions that it brings back under a new ID.
+fn count_step(counts: &mut RestoreCounts, key: &str, step: &Step) {
+    plan::count(counts, key, step);
+    if let Step::Write(write) = step {
+        counts.new_ids += write.earlier.len() as u64 + u64::from(!write.keeps_version_id());
+    }
 }
 
 impl Run {
@@ -102,28 +111,8 @@ impl Run {
 
     /// Joins the histories that the request names, and decides on each key after `after`.
     async fn decisions(&self, pass: Pass, after: Option<&str>) -> Result<Decisions, AdminError> {
-        let RestoreRequest { bucket, prefix, from, into, undelete, versions, .. } = &self.report.request;
-        let keys = |bucket: &str, peer| self.site.history(bucket, peer).keys(prefix, after);
-
-        let mut peer = None;
-        if let Some(name) = from {
-            let merger = Merger::new(self.site.status.store.clone(), bucket, self.report.to).await?;
-            peer = Some((keys(bucket, Some(name)), merger));
-        }
-        let scope = match (undelete, versions) {
-            (true, _) => Scope::Deleted,
-            (false, true) => Scope::Versions,
-            (false, false) => Scope::Current,
-        };
-        Ok(Decisions {
-            own: keys(bucket, None),
-            peer,
-            target: into.as_ref().map(|into| keys(into, None)),
-            times: Times { to: self.report.to, began_at: self.report.began_at },
-            scope,
-            pass,
-            clock: self.site.status.clock.clone(),
-        })
+        let RestoreReport { request, to, began_at, .. } = &self.report;
+        Decisions::new(&self.site, request, Times { to: *to, began_at: *began_at }, pass, after).await
     }
 
     async fn target(&self) -> Result<Option<BucketInfo>, Error> {
@@ -222,7 +211,11 @@ impl Run {
     async fn plan(&mut self) -> Result<RestoreState, AdminError> {
         let began = Instant::now();
         let target = self.target().await?;
-        if target.as_ref().is_some_and(|it| !it.versioned) {
+        self.report.has_other_owner = self.site.has_other_owner(&self.report).await? != Some(false);
+
+        // Nobody should be told to change a stranger's bucket for a restore that is refused anyway.
+        let may_write = !self.report.has_other_owner || self.report.request.force;
+        if may_write && target.as_ref().is_some_and(|it| !it.versioned) {
             let remedy = format!("isthmus bucket set {} --versioning on", self.report.request.target());
             return Err(AdminError::Conflict(format!("a restore needs versioning, to be reversible; run: {remedy}")));
         }
@@ -232,19 +225,55 @@ impl Run {
         self.report.creates_bucket = target.is_none();
         self.report.peers = self.site.receivers(self.report.request.target()).await;
 
-        let changes = self.setting_changes().await?;
-        self.report.changed_settings = settings::warnings(&changes, self.report.creates_bucket);
+        let (relation, changes) = self.setting_changes().await?;
+        self.report.changed_settings = settings::warnings(&changes, relation);
         let complete_since = self.check_history().await?;
-        self.report.objections = self.objections(target.as_ref(), complete_since, &changes).await?;
 
-        let RestoreReport { request, objections, .. } = &self.report;
+        let health = self.site.status.store.health().await?.unwrap_or_default();
+        let is_of_team = self.is_of_team().await?;
+        self.report.quota = quota_need(&self.report, &health, is_of_team);
+        self.report.objections = self.objections(target.as_ref(), complete_since, &changes, &health).await;
+        self.report.exceeds_approved = !self.is_within_approved().await?;
+
+        let waiting = self.jobs.restores().into_iter().filter(|it| approval::replaces(&self.report, it));
+        self.report.replaces = waiting.map(|it| (it.id, it.to)).collect();
+
+        let RestoreReport { request, objections, exceeds_approved, .. } = &self.report;
         if !request.apply {
             return Ok(RestoreState::Planned);
         }
-        if !objections.is_empty() && !request.force {
+        let has_objections = !objections.is_empty() && !request.force;
+        if has_objections || *exceeds_approved || self.report.lacks_quota() {
             return Ok(RestoreState::Refused);
         }
         Ok(RestoreState::Restoring)
+    }
+
+    /// Whether the approved plan, if there is one, showed every object that this one deletes or reverts.
+    async fn is_within_approved(&self) -> Result<bool, AdminError> {
+        let Some(approved) = &self.report.approved else { return Ok(true) };
+        if let Some(is_within) = approval::is_within(&self.report, approved) {
+            return Ok(is_within);
+        }
+
+        // Both cursors go through the keys in order, so each loss of this plan must turn up among those of the approved one.
+        let times = Times { to: approved.to, began_at: approved.began_at };
+        let mut shown = Decisions::new(&self.site, &self.report.request, times, Pass::First, None).await?;
+        let mut own = self.decisions(Pass::First, None).await?;
+        let mut unmatched = own.next_loss().await?;
+        while let Some(loss) = shown.next_loss().await? {
+            if unmatched == Some(loss) {
+                unmatched = own.next_loss().await?;
+            }
+        }
+
+        // A peer's write can arrive late, and so change what the history says about the time of the approved plan.
+        Ok(unmatched.is_none() && approved.digest == Some(shown.losses.digest()))
+    }
+
+    async fn is_of_team(&self) -> Result<bool, AdminError> {
+        let all = self.site.history(self.report.request.target(), None).overview().await?.incarnations;
+        Ok(all.last().and_then(|it| it.owner.as_ref()).is_some_and(|owner| owner.team.is_some()))
     }
 
     /// Waits briefly for the earlier writes of the peers that can send them, and notes the peers that stay unheard.
@@ -270,11 +299,12 @@ impl Run {
         self.report.plan = Default::default();
         let mut decisions = self.decisions(Pass::First, None).await?;
         while let Some((key, decision)) = decisions.next().await? {
-            plan::count(&mut self.report.plan, &key, &decision.step);
+            count_step(&mut self.report.plan, &key, &decision.step);
             self.report.plan.versions_left_out += decision.versions_left_out;
             self.report.plan.uncertain += u64::from(decision.is_uncertain);
             self.save_progress().await?;
         }
+        self.report.digest = Some(decisions.losses.digest());
         Ok(())
     }
 
@@ -284,22 +314,22 @@ impl Run {
         target: Option<&BucketInfo>,
         complete_since: Option<u64>,
         changes: &[SettingChange],
-    ) -> Result<Vec<String>, AdminError> {
-        let RestoreReport { request, to, plan: counts, creates_bucket, .. } = &self.report;
+        health: &StoreHealth,
+    ) -> Vec<String> {
+        let RestoreReport { request, plan: counts, creates_bucket, has_other_owner, .. } = &self.report;
         let mut objections = plan::objections(&self.report, complete_since);
-
-        let health = self.site.status.store.health().await?.unwrap_or_default();
-        check_quota(&self.report, &health)?;
+        if *has_other_owner {
+            objections.push(format!(
+                "bucket {} has had another owner since that time, so a restore in place could reveal the objects of one \
+                 owner to the other, or delete them",
+                request.bucket
+            ));
+        }
 
         // A new version shares the data of its source, unless that is in another bucket, at a peer or under Object Lock.
         let copies_data = request.into.is_some() || request.from.is_some() || target.is_some_and(|it| it.object_lock);
         if copies_data {
-            objections.extend(self.site.shortages(&self.report, &health).await);
-        }
-
-        // Without a recovery window, late writes take effect, so the history is right to show them.
-        if complete_since.is_some() {
-            objections.extend(self.site.late_writes_at(&request.bucket, *to));
+            objections.extend(self.site.shortages(&self.report, health).await);
         }
 
         // New objects get the bucket's present settings. A bucket that is created again gets those of the restored time.
@@ -307,21 +337,29 @@ impl Run {
         if adds_objects && !creates_bucket {
             objections.extend(settings::objection(changes, request.target()));
         }
-        Ok(objections)
+        objections
     }
 
     /// Lists the settings that have changed since the restored time, in the bucket that gets the objects or is created again.
-    async fn setting_changes(&self) -> Result<Vec<SettingChange>, AdminError> {
+    async fn setting_changes(&self) -> Result<(Target, Vec<SettingChange>), AdminError> {
         let RestoreReport { request, to, creates_bucket, .. } = &self.report;
         if request.into.is_some() {
-            return Ok(Vec::new());
+            return Ok((Target::Same, Vec::new()));
         }
 
         let store = RecoverableData(&*self.site.status.store);
         let all = store.incarnations(&request.bucket).await?;
-        let bucket = if *creates_bucket { incarnation_at(&all, *to) } else { all.last() };
-        let Some(bucket) = bucket else { return Ok(Vec::new()) };
-        Ok(store.setting_changes(&request.bucket, &bucket.id, *to).await?)
+        let Some((then, last)) = incarnation_at(&all, *to).zip(all.last()) else {
+            return Ok((Target::Same, Vec::new()));
+        };
+        let (relation, bucket) = if *creates_bucket {
+            (Target::Revived, then)
+        } else if then.id == last.id {
+            (Target::Same, last)
+        } else {
+            (Target::Successor, last)
+        };
+        Ok((relation, store.setting_changes(&request.bucket, &bucket.id, *to).await?))
     }
 
     /// Creates the target, with the settings of the deleted bucket if this site still has them.
@@ -345,6 +383,20 @@ impl Run {
 
     /// Runs one pass of writes, from the checkpoint on.
     async fn restore(&mut self) -> Result<RestoreState, AdminError> {
+        // A pass can begin days after the plan, and the name may have passed to somebody else meanwhile.
+        if !self.report.has_other_owner && self.site.has_other_owner(&self.report).await? == Some(true) {
+            let bucket = &self.report.request.bucket;
+            return Err(AdminError::Conflict(format!("bucket {bucket} has got another owner; make a new plan")));
+        }
+
+        // The journal has this restore as `Restoring` by now, so a crash cannot leave the keys without either of the two.
+        for other in self.jobs.restores() {
+            if other.state.is_running() && self.report.replaces.contains_key(&other.id) {
+                let why = format!("a restore to {} has replaced this one", exact_time(self.report.to));
+                self.jobs.cancel_restore(&other.id, Some(&why)).await?;
+            }
+        }
+
         // Only the first pass creates the bucket. If it is missing later, a client has deleted it again.
         let may_create_bucket = self.report.creates_bucket && self.report.written_at.is_none();
         if may_create_bucket && self.target().await?.is_none() {
@@ -387,7 +439,7 @@ impl Run {
         // The results come in the order of the keys, so one key is the whole checkpoint.
         let mut results = writes.try_buffered(WRITES_AT_ONCE).boxed();
         while let Some((key, step)) = results.try_next().await? {
-            plan::count(&mut self.report.done, &key, &step);
+            count_step(&mut self.report.done, &key, &step);
             self.report.last_key = Some(key);
             self.save_progress().await?;
         }

@@ -8,11 +8,29 @@ pub(super) fn peer_warning(peer: &str, why: &str) -> String {
     )
 }
 
-/// Warns of each change, because it may be part of the damage. `is_revived` is whether the restore creates the bucket again.
-pub(super) fn warnings(changes: &[SettingChange], is_revived: bool) -> Vec<String> {
+/// How the bucket that gets the objects relates to the one of the restored time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    Same,
+    /// The restore creates the deleted bucket again.
+    Revived,
+    /// A client has deleted the bucket, and created another one of its name.
+    Successor,
+}
+
+/// Warns of each change, because it may be part of the damage.
+pub(super) fn warnings(changes: &[SettingChange], target: Target) -> Vec<String> {
     let warning = |change: &SettingChange| {
+        if target == Target::Successor && change.revival != Revival::Unset {
+            return format!(
+                "the bucket was deleted and created again, so its {} setting of that time does not come back; set it \
+                 again if you need it",
+                change.name
+            );
+        }
+
         let outcome = match change.revival {
-            _ if !is_revived => "stays as it is now; check it",
+            _ if target != Target::Revived => "stays as it is now; check it",
             Revival::Earlier => "returns to its value of that time",
             Revival::Unset => "is left out, because it was not set then",
             Revival::LeftOut => "is left out, because its earlier value is unknown; set it again if you need it",

@@ -8,13 +8,12 @@ use crate::monitoring::received::Receipts;
 use crate::outbound::compare::Comparer;
 use crate::outbound::connections::Connections;
 use crate::sharing::members::Members;
-use crate::state::outages::Outages;
 use isthmus_backend::StoreHealth;
 use isthmus_peer::channel::{CallError, SiteChannel};
 use isthmus_report::LinkReport;
 use isthmus_report::link::complete_all;
 use isthmus_report::received::Received;
-use isthmus_report::restore::{RestoreReport, RestoreRequest};
+use isthmus_report::restore::{QuotaNeed, QuotaUse, RestoreReport, RestoreRequest};
 use isthmus_report::site_replication::MemberState;
 use isthmus_report::verdict::awaits_operator;
 use isthmus_support::words::bytes;
@@ -22,7 +21,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage_core::shared_buckets::BucketState;
 use storage_core::team_buckets::Request;
-use storage_object::site_roles::Outage;
 
 /// The services that a restore uses.
 pub(crate) struct Site {
@@ -32,7 +30,6 @@ pub(crate) struct Site {
     pub members: Arc<Members>,
     pub connections: Arc<Connections>,
     pub channel: Arc<SiteChannel>,
-    pub outages: Arc<Outages>,
     pub comparer: Comparer,
 }
 
@@ -213,18 +210,6 @@ impl Site {
         found
     }
 
-    /// Returns an objection if the history at `time` shows late writes as current, because their covers are dated later.
-    pub(super) fn late_writes_at(&self, bucket: &str, time: u64) -> Option<String> {
-        let spans = |outage: &Outage| {
-            let had_begun = outage.missing_since.is_none_or(|since| since <= time);
-            // Until a site returns, its late writes are not in the history.
-            let ended_later = outage.returned_at.is_some_and(|returned| time < returned);
-            had_begun && ended_later
-        };
-        self.outages.find(bucket, |own| own.outages.values().any(spans))?;
-        Some("the result includes what a lost site had written by then; see isthmus failover late-writes".into())
-    }
-
     /// Lists the peers at which the keys that a restore deletes would stay.
     pub(super) fn without_deletes(&self, bucket: &str) -> Vec<String> {
         let set = self.status.links.applied();
@@ -255,21 +240,16 @@ impl Site {
     }
 }
 
-/// Checks that the planned versions fit into the bucket's quota. Unlike an objection, the error stops a forced restore too,
-/// because the store would refuse its writes.
-pub(super) fn check_quota(report: &RestoreReport, health: &StoreHealth) -> Result<(), AdminError> {
-    let RestoreReport { request, plan, .. } = report;
-    let bucket = request.target();
+/// Works out how much of the bucket's quota the planned versions need, if it limits them.
+pub(super) fn quota_need(report: &RestoreReport, health: &StoreHealth, is_of_team: bool) -> Option<QuotaNeed> {
+    let usage = health.buckets.iter().find(|it| it.bucket == report.request.target())?;
 
-    for usage in health.buckets.iter().filter(|it| it.bucket == bucket) {
-        let size = ("size", usage.quota.bytes, usage.bytes, plan.bytes);
-        let objects = ("objects", usage.quota.objects, usage.objects, plan.reverted + plan.undeleted + plan.versions);
-        for (option, limit, used, added) in [size, objects] {
-            if added > 0 && limit.is_some_and(|limit| used + added > limit) {
-                let remedy = format!("isthmus bucket quota {bucket} --{option} {}", used + added);
-                return Err(AdminError::Conflict(format!("the restore would exceed the quota; run: {remedy}")));
-            }
-        }
-    }
-    Ok(())
+    // The store refuses only what adds to a limit.
+    let need = |limit: Option<u64>, used: u64, added: u64| {
+        let limit = limit?;
+        (added > 0).then_some(QuotaUse { limit, needed: used + added })
+    };
+    let size = need(usage.quota.bytes, usage.bytes, report.plan.bytes);
+    let objects = need(usage.quota.objects, usage.objects, report.plan.new_ids);
+    (size.is_some() || objects.is_some()).then_some(QuotaNeed { bytes: size, objects, is_of_team })
 }

@@ -21,6 +21,22 @@ pub(super) fn hold(is_standby: bool, kept: Option<&Recoverable>) -> Hold {
     standby.or(is_overfull.then_some("deleted data is far beyond its limit; raise spec.quota"))
 }
 
+/// Whether a job has ended for lack of a quota that has changed since, so that it is worth another attempt.
+fn has_new_quota(job: &RestoreReport, row: &TeamBucket) -> bool {
+    let Some(size) = job.quota.as_ref().and_then(|it| it.bytes) else { return false };
+    job.state.is_plan() && !job.exceeds_approved && size.is_short() && row.quota_bytes != Some(size.limit)
+}
+
+/// Returns the message of the condition Restored.
+fn message(job: &RestoreReport) -> String {
+    let mut parts = [vec![job.summary()], job.warnings()].concat();
+    if job.exceeds_approved {
+        parts.push("to accept it, set dryRun to true, and once that is Planned, to false".into());
+    }
+    let sentences = job.consequences();
+    if sentences.is_empty() { parts.join("; ") } else { format!("{}. {}", parts.join("; "), sentences.join(" ")) }
+}
+
 /// The declared restores during one pass.
 pub(super) struct Declared<'a> {
     restores: &'a Restores,
@@ -39,10 +55,7 @@ impl<'a> Declared<'a> {
     /// Finds or starts the job of a Bucket, and returns the condition Restored.
     pub async fn follow(&mut self, row: &TeamBucket, spec: &Restore, hold: Hold) -> Replicated {
         match self.job(row, spec, hold).await {
-            Ok(job) => {
-                let message = [vec![job.summary()], job.warnings()].concat().join("; ");
-                Replicated::new(job.state == RestoreState::Restored, &format!("{:?}", job.state), message)
-            }
+            Ok(job) => Replicated::new(job.state == RestoreState::Restored, &format!("{:?}", job.state), message(&job)),
             Err(AdminError::Invalid(why)) => Replicated::new(false, "Refused", why),
             Err(error) => Replicated::new(false, "Pending", error),
         }
@@ -54,9 +67,18 @@ impl<'a> Declared<'a> {
         let (to, until) = period.ok_or(AdminError::Conflict("spec.restore.until is in the future".into()))?;
         let (bucket, prefix) = (row.bucket.clone().unwrap_or_default(), spec.prefix.clone());
         let request = RestoreRequest { bucket, prefix, to: exact_time(to), apply: !spec.dry_run, ..Default::default() };
-        if let Some(index) = self.unclaimed.iter().position(|it| it.request == request && it.began_at == until) {
+        let is_its_job = |it: &RestoreReport| it.request == request && it.began_at == until && !has_new_quota(it, row);
+        if let Some(index) = self.unclaimed.iter().position(is_its_job) {
             return Ok(self.unclaimed.swap_remove(index));
-        } else if row.restorable_since.is_none_or(|since| to < since) {
+        }
+
+        // The restore is held to its dry run, which must therefore stay until the restore has started.
+        let is_its_plan = |it: &RestoreReport| {
+            it.state.is_plan() && (it.to, it.began_at) == (to, until) && it.request.selects_like(&request)
+        };
+        self.unclaimed.retain(|it| !is_its_plan(it));
+
+        if row.restorable_since.is_none_or(|since| to < since) {
             // This also keeps a team from the objects of an earlier bucket of that name.
             return Err(AdminError::Invalid("no recovery window covers that time; see status.restorableSince".into()));
         } else if let Some(why) = hold.filter(|_| request.apply) {
@@ -73,7 +95,7 @@ impl<'a> Declared<'a> {
     pub async fn finish(self) {
         let jobs = &self.restores.jobs;
         for RestoreReport { id, state, .. } in &self.unclaimed {
-            _ = if state.is_running() { jobs.cancel_restore(id).await } else { jobs.forget_restore(id).await };
+            _ = if state.is_running() { jobs.cancel_restore(id, None).await } else { jobs.forget_restore(id).await };
         }
     }
 }
@@ -81,6 +103,15 @@ impl<'a> Declared<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use isthmus_report::restore::{QuotaNeed, QuotaUse};
+
+    #[test]
+    fn a_restore_that_lacked_quota_starts_again_once_that_has_changed() {
+        let quota = Some(QuotaNeed { bytes: Some(QuotaUse { limit: 10, needed: 12 }), ..Default::default() });
+        let job = RestoreReport { state: RestoreState::Refused, quota, ..Default::default() };
+        let starts_again = |quota_bytes| has_new_quota(&job, &TeamBucket { quota_bytes, ..Default::default() });
+        assert_eq!([Some(10), Some(12), None].map(starts_again), [false, true, true]);
+    }
 
     #[test]
     fn restores_cannot_grow_recoverable_data_without_limit() {

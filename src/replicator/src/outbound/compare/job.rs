@@ -63,9 +63,12 @@ impl JobEntries {
     pub(crate) fn restores(&self) -> Vec<RestoreReport> {
         let states = self.0.iter().filter(|(key, _)| key.starts_with(RESTORES));
         let mut all: Vec<RestoreReport> = states.filter_map(|(_, state)| serde_json::from_str(state).ok()).collect();
-        for report in all.iter_mut().filter(|it| it.state.is_running() && self.0.contains_key(&restore_keys(&it.id)[1]))
-        {
+        for report in all.iter_mut().filter(|it| it.state.is_running()) {
+            let Some(cancellation) = self.0.get(&restore_keys(&report.id)[1]) else { continue };
             report.state = RestoreState::Cancelled;
+            if let Ok(why) = serde_json::from_str::<String>(cancellation) {
+                report.error = Some(why);
+            }
         }
         all
     }
