@@ -57,7 +57,7 @@ impl Clock for ManualClock {
 
 /// 2026-01-01 in Unix milliseconds. This program is newer than that, so a wall clock that shows an earlier time was
 /// never set.
-const SET_MILLIS: u64 = 1_767_225_600_000;
+pub const SET_MILLIS: u64 = 1_767_225_600_000;
 /// The maximum tolerated clock skew between two machines. Up to this limit, a store's hybrid logical clock advances to
 /// match the machine whose clock is ahead.
 pub const SKEW_MAX_MILLIS: u64 = 60_000;
@@ -177,6 +177,12 @@ impl HlcClock {
     /// Returns the current time, even if the wall clock was never set. Retention periods are checked against it.
     pub fn present(&self) -> Hlc {
         self.stamp(Hlc::ZERO)
+    }
+    /// Returns the time from which a change counts in the history, in Unix milliseconds. Unlike [`Self::present`], no peer can
+    /// move it, unless the wall clock was never set.
+    pub fn history_millis(&self) -> u64 {
+        let wall = self.now_millis();
+        if wall < SET_MILLIS { self.present().millis() } else { wall }
     }
     /// Returns why the wall clock is currently distrusted, or `None` if it is trusted.
     pub fn doubt(&self) -> Option<ClockDoubt> {

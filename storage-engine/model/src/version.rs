@@ -13,10 +13,12 @@ pub mod null;
 pub mod order;
 #[cfg(test)]
 pub(crate) mod tests;
+mod visibility;
 
 pub use encryption::{Encryption, EncryptionMethod};
 pub use guard::{Guards, Purges};
 pub use order::{Ballot, Hlc, Order, Origin, Stamp, VersionId};
+pub use visibility::Succession;
 
 use crate::wire::{self, Borrowed, Fields};
 use std::collections::BTreeMap;
@@ -124,6 +126,7 @@ const RESTORED_FROM: u32 = 17;
 /// The optional field of a [`Birth`] that marks a version which only hides a lost site's late write. Earlier releases
 /// pass it on too.
 const IS_COVER: u32 = 20;
+// Fields 21 and 22 say from when clients could see the version. See `visibility.rs`.
 
 impl Birth {
     /// Records that the version was created by a request with a precondition, such as `If-None-Match`.

@@ -1,0 +1,146 @@
+//! The optional fields that say from when clients could see a change, where its date does not.
+//!
+//! A date is a reading of a hybrid logical clock, which any peer with a fast clock pushes ahead. And a lost site's late write has a
+//! date at which the active site's clients could not see it. Earlier releases keep these fields and pass them on.
+use super::{Birth, Hlc, Order, Stamp};
+use crate::wire::{self, Fields};
+use std::collections::BTreeMap;
+
+/// The field of a [`Birth`] or a [`Stamp`] with its writer's wall clock.
+const VISIBLE_AT: u32 = 21;
+/// The field of a [`Birth`] with its [`Succession`].
+const SUCCESSION: u32 = 22;
+/// A date that is at most this far ahead of the wall clock stands for it, so that ordinary writes need no field.
+const LEAD_MILLIS_MAX: u64 = 50;
+
+/// What clients read of a key just before a version was written, at a site that went on without some others.
+///
+/// Any change of a lost site that contradicts this is a late write, which those clients had not seen.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Succession {
+    /// The lost sites, each with the time from which the writer's history counts instead of its own, in Unix milliseconds.
+    pub lost: BTreeMap<String, u64>,
+    /// The version or delete marker that was current.
+    pub seen: Option<Order>,
+    /// The date of that version's tags.
+    pub seen_tags: Hlc,
+}
+
+impl Succession {
+    fn to_fields(&self) -> Fields {
+        let mut fields = Fields::default();
+        fields.put(1, &self.lost);
+        if let Some(seen) = &self.seen {
+            fields.put_fields(2, &seen.to_fields());
+        }
+        fields.put(3, &self.seen_tags.bits());
+        fields
+    }
+
+    fn from_fields(mut fields: Fields) -> Result<Self, wire::Error> {
+        Ok(Succession {
+            lost: fields.need(1)?,
+            seen: fields.take_fields(2)?.map(Order::from_fields).transpose()?,
+            seen_tags: Hlc::from_bits(fields.need(3)?),
+        })
+    }
+}
+
+fn visible_at(fields: &Fields) -> Option<u64> {
+    if fields.is_empty() {
+        return None;
+    }
+    fields.clone().take(VISIBLE_AT).ok()?
+}
+
+/// Records the wall clock if `date` is noticeably ahead of it, and removes any other time.
+fn note_wall_clock(fields: &mut Fields, date: Hlc, wall_millis: u64) {
+    _ = fields.take::<u64>(VISIBLE_AT);
+    if date.millis() > wall_millis.saturating_add(LEAD_MILLIS_MAX) {
+        fields.put(VISIBLE_AT, &wall_millis);
+    }
+}
+
+impl Birth {
+    /// Records from when clients can see the version, in Unix milliseconds by its writer's clock.
+    pub fn set_visible_at(&mut self, millis: u64) {
+        self.unknown.put(VISIBLE_AT, &millis);
+    }
+
+    /// Returns from when clients could see the version, unless its date says that. It can be earlier or later than the date.
+    pub fn visible_at(&self) -> Option<u64> {
+        visible_at(&self.unknown)
+    }
+
+    /// Makes a version that is dated now count from its writer's wall clock.
+    pub fn note_wall_clock(&mut self, wall_millis: u64) {
+        note_wall_clock(&mut self.unknown, self.order.hlc, wall_millis);
+    }
+
+    /// Records or removes what the writer's clients read before this version.
+    pub fn set_succession(&mut self, succession: Option<&Succession>) {
+        match succession {
+            Some(succession) => self.unknown.put_fields(SUCCESSION, &succession.to_fields()),
+            None => _ = self.unknown.take_bytes(SUCCESSION),
+        }
+    }
+
+    /// Returns what the writer's clients read before this version, if it was written during an outage.
+    pub fn succession(&self) -> Option<Succession> {
+        if self.unknown.is_empty() {
+            return None;
+        }
+        Succession::from_fields(self.unknown.clone().take_fields(SUCCESSION).ok()??).ok()
+    }
+}
+
+impl Stamp {
+    /// Makes a change that is dated now count from its writer's wall clock.
+    pub fn note_wall_clock(&mut self, wall_millis: u64) {
+        note_wall_clock(&mut self.unknown, self.hlc, wall_millis);
+    }
+
+    /// Returns from when clients could see the change, in Unix milliseconds by its writer's clock.
+    pub fn visible_millis(&self) -> u64 {
+        visible_at(&self.unknown).unwrap_or(self.hlc.millis())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::version::{Origin, Version, VersionId, VersionKind};
+
+    fn order(millis: u64) -> Order {
+        Order { hlc: Hlc::from_millis(millis), origin: Origin::new("fra"), version_id: VersionId::from_bytes([1; 16]) }
+    }
+
+    #[test]
+    fn only_a_date_that_is_ahead_needs_the_wall_clock() {
+        let plain = Birth::blank(order(30_000), VersionKind::Object);
+        let mut birth = plain.clone();
+        birth.note_wall_clock(5_000);
+        assert_eq!(birth.visible_at(), Some(5_000));
+        birth.note_wall_clock(29_990);
+        assert_eq!(birth, plain, "a copy does not inherit the time");
+
+        let mut stamp = Stamp::new(Hlc::from_millis(30_000), Origin::new("fra"));
+        assert_eq!(stamp.visible_millis(), 30_000);
+        stamp.note_wall_clock(5_000);
+        assert_eq!(Stamp::from_fields(stamp.to_fields()).unwrap().visible_millis(), 5_000);
+    }
+
+    #[test]
+    fn a_succession_travels_with_its_version() {
+        let lost = BTreeMap::from([("ams".to_owned(), 20)]);
+        let succession = Succession { lost, seen: Some(order(10)), seen_tags: Hlc::from_millis(15) };
+        let mut birth = Birth::blank(order(30), VersionKind::DeleteMarker);
+        birth.set_succession(Some(&succession));
+
+        let version = Version { birth: Some(birth), ..Version::blank("key", order(30).version_id) };
+        let mut read = Version::from_bytes(&version.to_bytes()).unwrap().birth.unwrap();
+        assert_eq!(read.succession(), Some(succession));
+        read.set_succession(None);
+        assert_eq!(read, Birth::blank(order(30), VersionKind::DeleteMarker));
+    }
+}
