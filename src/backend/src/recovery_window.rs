@@ -42,6 +42,16 @@ impl RecoverableData<'_> {
         self.0.pieces().ok_or_else(unsupported)?.read_range(&format!("{bucket}{WITH_KEPT}"), key, id, range).await
     }
 
+    /// Returns the offsets that a peer's clock has had.
+    pub async fn peer_clock(&self, site: &str) -> Result<PeerClock, Error> {
+        ask!(self.0, PeerClock { site: site.into() })
+    }
+
+    /// Says how far a peer's clock has been ahead since a local time, so that the history corrects the times of its changes.
+    pub async fn note_peer_clock(&self, site: &str, since_millis: u64, ahead_millis: i64) -> Result<(), Error> {
+        ask!(self.0, NotePeerClock { site: site.into(), since_millis, ahead_millis })
+    }
+
     /// Sets whether the store keeps every state until the consumer's floor has passed it. Returns since when it does.
     pub async fn set_order(&self, bucket: &str, consumer: &str, setting: Setting) -> Result<Hlc, Error> {
         ask!(self.0, SetOrder { bucket: bucket.into(), consumer: consumer.into(), setting }).map(Hlc::from_bits)

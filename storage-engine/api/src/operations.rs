@@ -284,11 +284,15 @@ operations! {
             run: Ok(Some(serving::exchange(objects, verdict).await)),
         }
 
-        /// Says what the site has received of the buckets whose lifecycle scans wait, and returns the scans that still do.
+        /// Says what the site has received of the buckets whose lifecycle scans or views wait, and returns those that still do.
         fn lifecycle_sources(receipts: Receipts) -> Option<Waits> {
             wire: json(sources::OPERATION),
             send: Repeated(BRIEF),
-            run: Ok(Some(objects.lifecycles.take_receipts(&receipts))),
+            run: {
+                let mut waits = objects.lifecycles.take_receipts(&receipts);
+                waits.extend(objects.reader.take_horizons(&receipts));
+                Ok(Some(waits))
+            },
         }
 
         /// Executes a request about the forwarding of a migration.

@@ -3,6 +3,7 @@ use super::*;
 use std::assert_matches;
 use std::collections::BTreeMap;
 use storage_model::version::guard::RetentionMode;
+use storage_model::version::{Birth, Order, VersionId, VersionKind};
 use storage_object::bucket::lock::{DefaultRetention, Period};
 use storage_object::copies::{Restore, RestoreSource, Restored};
 use storage_object::{BucketLock, ListQuery, Quota};
@@ -48,6 +49,45 @@ fn an_object_is_there_until_a_new_rule_hides_it_and_after_its_data_has_expired()
             rig.pass_days(1).await;
         }
         assert_eq!(rig.kept(VERSIONED).await, [1], "the rule has removed the data by now");
+    });
+}
+
+#[test]
+fn a_peers_fast_clock_moves_neither_its_own_changes_nor_those_of_this_site() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        let between = async || {
+            tokio::time::sleep(Duration::from_millis(3)).await;
+            let now = rig.objects.now_millis();
+            tokio::time::sleep(Duration::from_millis(3)).await;
+            now
+        };
+
+        // The second clock is further ahead than a store follows.
+        for (key, ahead_millis) in [("followed", 25_000), ("wrong", 600_000)] {
+            let first = rig.put(VERSIONED, key, 1).await;
+            let before_marker = between().await;
+            let version_id = VersionId::from_bytes([7; 16]);
+            let order =
+                Order { hlc: Hlc::from_millis(before_marker + ahead_millis), origin: Origin::new("ams"), version_id };
+            let birth = Some(Birth::blank(order, VersionKind::DeleteMarker));
+            let marker = Version { birth, ..Version::blank(key, version_id) };
+            Box::pin(rig.objects.replicas.apply(VERSIONED, marker, None, None)).await.unwrap();
+            let mut moments = vec![(before_marker, Some(first.id)), (between().await, None)];
+
+            let good = rig.put(VERSIONED, key, 2).await;
+            moments.push((between().await, Some(good.id)));
+            let bad = rig.put(VERSIONED, key, 3).await;
+            moments.push((between().await, Some(bad.id)));
+            rig.purge(VERSIONED, &bad).await;
+            moments.push((between().await, Some(good.id)));
+
+            for (time, expected) in moments {
+                let past = rig.objects.reader.past_bucket(VERSIONED, time).await.unwrap();
+                let found = Box::pin(past.open(key, None)).await.ok().map(|it| it.opened.version().id);
+                assert_eq!(found, expected, "{key} at {time}");
+            }
+        }
     });
 }
 

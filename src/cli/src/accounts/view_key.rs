@@ -5,7 +5,6 @@ use crate::shared::output;
 use crate::shared::remote::Remote;
 use crate::shared::socket::Error;
 use isthmus_report::history::exact_time;
-use isthmus_report::received::Received;
 use isthmus_support::exit;
 use serde_json::json;
 use storage_core::access::view::View;
@@ -31,7 +30,6 @@ pub(super) async fn add(request: &RequestArgs, wanted: Wanted<'_>, settings: &ap
     let api::ViewKey { key, at, is_new_user } = add.send().await?;
 
     let view = View { bucket: bucket.into(), prefix: prefix.into(), at_millis: at };
-    warn_of_missing_writes(request, &view).await;
     if !prefix.is_empty() && !prefix.ends_with('/') {
         eprintln!("NOTE  the key reads every name that begins with {prefix:?}, and not only a folder of that name");
     }
@@ -45,35 +43,4 @@ pub(super) async fn add(request: &RequestArgs, wanted: Wanted<'_>, settings: &ap
         say!("The secret is not shown again.");
     });
     Ok(exit::OK)
-}
-
-/// Names the peers whose writes from before the view's time may not be here yet.
-async fn warn_of_missing_writes(request: &RequestArgs, view: &View) {
-    let site = call(&request.socket, api::GET_SITES).query(&[("local", "true")]).send().await;
-    let received = site.and_then(|site| site.received.ok_or_else(|| Error::refused("the store has not answered")));
-    match received {
-        Ok(received) => {
-            for warning in received.peers.iter().filter_map(|peer| missing_writes(peer, view)) {
-                eprintln!("WARNING  {warning}");
-            }
-        }
-        Err(error) => {
-            eprintln!(
-                "WARNING  cannot tell whether the peers' writes from before that time have arrived: {}",
-                error.reason()
-            );
-        }
-    }
-}
-
-fn missing_writes(peer: &Received, view: &View) -> Option<String> {
-    let until = match peer.buckets.iter().find(|it| it.bucket == view.bucket) {
-        Some(bucket) => bucket.until,
-        // The peer does not list a deleted bucket, and a figure that an earlier release has saved lists none.
-        None if peer.is_everything || peer.buckets.is_empty() => peer.until,
-        None => return None,
-    };
-    let known = until.map_or(String::new(), |until| format!(" after {}", exact_time(until)));
-    let warning = format!("writes of {}{known} may not have arrived; the view lacks them until they do", peer.peer);
-    (until < Some(view.at_millis)).then_some(warning)
 }

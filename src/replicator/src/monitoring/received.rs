@@ -3,12 +3,14 @@
 //! Only the sender knows what it has not sent, so `contact` asks each peer, whose `sender` sums up its links (`progress`).
 //! `figures` keeps the resulting `table` for the time when the peer is gone. `catch_up` decides on the store's health URLs, and
 //! `stall` on the health of an archive. The same requests tell a site that a copy of it is running.
-//! `lifecycle` passes the times on to the store, whose lifecycle scans wait for them.
+//! `lifecycle` passes the times on to the store, whose lifecycle scans and views wait for them. The answers also
+//! show the `offset` of each peer's clock.
 mod catch_up;
 mod contact;
 pub(crate) mod figures;
 mod first_copy;
 pub(crate) mod lifecycle;
+mod offset;
 mod progress;
 pub(crate) mod sender;
 mod stall;
@@ -377,6 +379,12 @@ impl Receipts {
         contacts.values().find(|(it, _)| it.site == site).map(|(it, _)| it.heard.lock().clone()).unwrap_or_default()
     }
 
+    /// Returns how many milliseconds the clock of the peer with this site ID was last found to be ahead.
+    fn ahead_millis(&self, site: &str) -> i64 {
+        let contacts = self.contacts.lock();
+        contacts.values().find(|(it, _)| it.site == site).and_then(|(it, _)| it.offset.lock().ahead_millis).unwrap_or(0)
+    }
+
     /// Returns the members of failover groups that have begun or ceased to owe this site a backlog. For a site that has
     /// clients, a new backlog is only lag.
     fn changed_backlogs(&self, owing: &BTreeMap<String, bool>, has_clients: bool) -> BTreeMap<String, bool> {
@@ -407,8 +415,12 @@ impl Receipts {
         contacts.retain(|name, (contact, _)| peers.get(name).is_some_and(|doc| doc.site_id == contact.site));
         for (name, doc) in peers {
             contacts.entry(name.clone()).or_insert_with(|| {
-                let contact =
-                    Arc::new(Contact { peer: name.clone(), site: doc.site_id.clone(), heard: Mutex::default() });
+                let contact = Arc::new(Contact {
+                    peer: name.clone(),
+                    site: doc.site_id.clone(),
+                    heard: Mutex::default(),
+                    offset: Mutex::default(),
+                });
                 let stop = self.tasks.stopping.child_token();
                 self.tasks.spawn_until(stop.clone(), contact.clone().follow(self.clone()));
                 (contact, stop.drop_guard())

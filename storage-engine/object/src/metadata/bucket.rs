@@ -17,9 +17,11 @@ pub mod lock;
 pub(crate) mod migration;
 pub mod name;
 pub(crate) mod past;
+pub(crate) mod peer_clocks;
 mod shadow;
 pub mod sharing;
 pub mod state;
+pub(crate) mod successors;
 pub mod team;
 #[cfg(test)]
 mod tests;

@@ -6,9 +6,11 @@
 pub(crate) mod fence;
 mod pause;
 mod saved;
+mod standing;
 mod storage;
 
 pub use pause::SILENCE_MIN;
+pub(crate) use standing::Standing;
 pub use storage::{Fields, RoleStorage};
 pub use storage_protocol::site_roles::*;
 
@@ -332,6 +334,7 @@ impl FailoverRoles {
                 // These backlogs count as delivered at once, or listings would fail until the replicator has noticed.
                 saved.local.owing.retain(|site| !local::has_delivered(site, &before, &next));
                 saved.local.limit_to_consent(&before, &next);
+                saved.local.note_term(&before, &next);
             });
             *unsaved = Some((name.to_owned(), next));
             self.save(&mut unsaved).await?;

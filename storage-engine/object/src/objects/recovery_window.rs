@@ -28,6 +28,10 @@ pub fn execute_recovery_window(objects: &Objects, request: Request) -> BoxFuture
             Request::ReviveOwnSettings { bucket, as_of_millis } => {
                 windows.revive_own_settings(&bucket, as_of_millis).await.map(Response::ReviveOwnSettings)?
             }
+            Request::PeerClock { site } => Response::PeerClock(buckets.peer_clocks().await?.of(&site)),
+            Request::NotePeerClock { site, since_millis, ahead_millis } => {
+                buckets.note_peer_clock(&site, since_millis, ahead_millis).await.map(Response::NotePeerClock)?
+            }
             Request::SetOrder { bucket, consumer, setting } => {
                 Response::SetOrder(feed.set_order(&bucket, &consumer, setting).await?.bits())
             }

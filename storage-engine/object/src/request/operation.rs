@@ -5,6 +5,7 @@ mod lock;
 pub(crate) mod multipart;
 pub(crate) mod put;
 mod tag;
+mod visibility;
 
 use super::coordination::Coordinator;
 use super::read::Reader;

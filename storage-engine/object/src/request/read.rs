@@ -4,6 +4,7 @@
 //! yet can be read from another site (`neighbour`).
 mod doubt;
 pub(crate) mod history;
+mod horizon;
 pub mod list;
 pub(crate) mod neighbour;
 pub(crate) mod past;
@@ -53,6 +54,7 @@ pub struct Reader {
     packs: Arc<Packs>,
     completeness: Arc<CompletenessState>,
     origin: Origin,
+    horizons: horizon::Horizons,
     /// The proxy for reading versions that have not been replicated here yet.
     neighbour: OnceLock<Arc<dyn Neighbour>>,
 }
@@ -68,7 +70,8 @@ impl Reader {
         completeness: Arc<CompletenessState>,
         origin: Origin,
     ) -> Self {
-        Reader { sets, buckets, feed, encryptor, tiers, packs, completeness, origin, neighbour: Default::default() }
+        let (horizons, neighbour) = Default::default();
+        Reader { sets, buckets, feed, encryptor, tiers, packs, completeness, origin, horizons, neighbour }
     }
 
     /// Opens a version for reading, or the latest version for `version: None`.

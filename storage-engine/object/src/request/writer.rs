@@ -37,6 +37,27 @@ impl VersionWriter {
         Stamp::new(hlc, self.origin.clone())
     }
 
+    /// Creates the stamp of a client's permanent delete or new tags, which also says from when clients can see that change.
+    pub(crate) fn visible_stamp(&self, hlc: Hlc) -> Stamp {
+        let mut stamp = self.stamp(hlc);
+        stamp.note_wall_clock(self.sets.clock.history_millis());
+        stamp
+    }
+
+    /// Returns from when a change counts at this site, if it is applied now.
+    async fn local_millis(&self, change: &Stamp) -> Result<u64, Error> {
+        let now = self.sets.clock.history_millis();
+        if change.origin.is_lifecycle() {
+            // A lifecycle rule dates its change with the time at which it was due.
+            return Ok(now);
+        }
+        let mut ahead = 0;
+        if change.origin != self.origin {
+            ahead = Box::pin(self.buckets.peer_clocks()).await?.ahead_millis(change.origin.as_str(), now);
+        }
+        Ok(change.visible_millis().saturating_add_signed(ahead.saturating_neg()).min(now))
+    }
+
     /// Merges the tag, Object Lock and delete changes in `version` into the version that was read as `held`. Returns
     /// once a write quorum has synced them.
     ///
@@ -83,12 +104,16 @@ impl VersionWriter {
         let may_overwrite = matches!(draft.id, NewId::Null);
         let must_handle_overwritten = may_overwrite
             && (bucket.may_share_null_versions() || self.buckets.recovery_window(&bucket.name).await?.is_some());
-        if !must_handle_overwritten {
-            return self.sets.write(draft).await;
-        }
+        let written = if must_handle_overwritten {
+            // Boxed, so that this rare path does not enlarge the future of every write.
+            Box::pin(self.replace_null(bucket, draft, self.origin.clone(), Keeping::FromNow)).await?
+        } else {
+            self.sets.write(draft).await?
+        };
 
-        // Boxed, so that this rare path does not enlarge the future of every write.
-        Box::pin(self.replace_null(bucket, draft, self.origin.clone(), Keeping::FromNow)).await
+        // Only the commit chooses the date, which is far ahead if that of the key's previous version is.
+        self.buckets.note_if_irregular(&bucket.name, &written.version).await?;
+        Ok(written)
     }
 
     /// Writes a null version, and then a tombstone for the null version that it overwrites. The tombstone has the
@@ -111,7 +136,7 @@ impl VersionWriter {
         // Only a version that is ordered before the new one was displaced by it.
         let order = |version: &Version| version.birth.as_ref().map(|birth| birth.order.clone());
         let replaced = before.filter(|before| is_shared && order(before) < order(&written.version));
-        let stamp = Stamp::new(self.sets.clock.stamp(written.version.max_hlc()), by);
+        let stamp = Stamp { origin: by, ..self.visible_stamp(self.sets.clock.stamp(written.version.max_hlc())) };
         if let Some(tombstone) = replaced.and_then(|before| before.displaced_tombstone(stamp)) {
             let held = self.sets.read_one(bucket.id, &tombstone.key, tombstone.id).await?;
             let blank = || Version::blank(&tombstone.key, tombstone.id);

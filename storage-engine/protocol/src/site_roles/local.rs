@@ -23,6 +23,9 @@ pub struct Local {
     /// When a primary whose role was confirmed handed over to another node, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub handed_over_at: Option<u64>,
+    /// Since when this site has been the only active one, if that began in an earlier term, in Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub active_since: Option<u64>,
     /// Identifies the pause since which the role has not been confirmed. Replicators get it, but it is never saved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<u64>,
@@ -114,6 +117,17 @@ impl Local {
         } else if next.buckets() != before.buckets() {
             self.consented.get_or_insert_with(|| before.buckets().clone());
         }
+    }
+
+    /// Remembers since when this site has been the only active one, across the terms in which it goes on without a standby.
+    pub fn note_term(&mut self, before: &Group, next: &Group) {
+        if next.term == before.term {
+            return;
+        }
+        let is_active = |own: &Group| own.term.active.as_ref() == Some(&own.site);
+        let has_missed_no_term = next.term.number == before.term.number + 1;
+        let stays_active = is_active(before) && is_active(next) && has_missed_no_term;
+        self.active_since = stays_active.then(|| self.active_since.unwrap_or(before.term.at));
     }
 
     /// Returns the members whose writes this site knows that it lacks. A forced failover has given up those of the lost sites.

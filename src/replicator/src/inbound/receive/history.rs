@@ -12,7 +12,7 @@ use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use std::sync::Arc;
 use storage_model::version::Birth;
-use storage_object::recovery_window::{Entry, HistoryPage, HistoryQuery, Position};
+use storage_object::recovery_window::{Entry, HistoryPage, HistoryQuery, PeerClock, Position};
 
 /// Registers the handlers of a peer's requests for history.
 pub(crate) fn serve(receiver: &Arc<SiteReceiver>, received: Arc<Receipts>, channel: &SiteChannel) {
@@ -71,13 +71,19 @@ pub(super) async fn reader(site: &SiteReceiver, peer: &str, bucket: &str) -> Res
     Ok(reader.granting(member.grant(bucket, None).ok_or_else(refusal)?, shows_own))
 }
 
-/// Returns the next page of history that has entries which the peer may see.
+/// Returns the next page of history that has entries which the peer may see, with the times of the peer's clock.
 async fn page(site: Arc<SiteReceiver>, caller: Caller, mut query: HistoryQuery) -> Result<HistoryPage, Error> {
     let reader = reader(&site, &caller.peer, &query.bucket).await?;
+    let clock = match RecoverableData(&*site.store).peer_clock(&caller.site).await {
+        // A store of release 0.4.0 knows no offsets.
+        Err(Error::Invalid(_)) => PeerClock::default(),
+        clock => clock?,
+    };
     loop {
         let HistoryPage { entries, next } = RecoverableData(&*site.store).history(query.clone()).await?;
         let listed = |it: Entry| Some(Entry { version: reader.listable(&query.bucket, it.version)?, ..it });
-        let entries = Vec::from_iter(entries.into_iter().filter_map(listed));
+        let mut entries = Vec::from_iter(entries.into_iter().filter_map(listed));
+        entries.iter_mut().for_each(|entry| entry.convert_to(&clock));
 
         // The position must not reveal a key that the peer may not know.
         match (next, entries.last().map(|last| last.version.key.clone())) {

@@ -1,12 +1,14 @@
 //! Asks one peer about its progress, again and again, and keeps the last answer.
 use super::catch_up::{Flow, Gap, Offer};
 use super::figures::Figure;
+use super::offset::{Offset, Reading};
 use super::progress::Progress;
 use super::sender::{Request, Response};
 use super::stall::Stall;
 use super::table::Entry;
 use super::{Receipts, TOPIC};
-use isthmus_backend::Cursor;
+use isthmus_backend::recovery_window::RecoverableData;
+use isthmus_backend::{Cursor, Error};
 use isthmus_peer::channel::CallError;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +24,8 @@ const SHORT_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause of a new site after a peer has connected, because its clients wait for the first answer.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the store may take to save the offset of a clock. A store that is down must not hold up the contact.
+const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A peer that has not answered for this long counts as down.
 const SILENCE: Duration = Duration::from_secs(5);
 /// How often a figure that advances is saved. A crash sets it back by at most this much.
@@ -78,6 +82,7 @@ pub(super) struct Contact {
     pub peer: String,
     pub site: String,
     pub heard: Mutex<Heard>,
+    pub offset: Mutex<Offset>,
 }
 
 impl Contact {
@@ -141,7 +146,12 @@ impl Contact {
         let wants_uncopied = sender.refill.wants_uncopied(&self.site);
         let (digest, joined_at) = (exchanged.digest, exchanged.joined_at);
         let request = Request { wants_mark, wants_uncopied, joined_at, digest, mark: None, instance, process };
+        let asked_at = sender.status.clock.now_millis();
         let response: Response = channel.call(&self.peer, TOPIC, &request, PEER_TIMEOUT).await?;
+        if let Some(peer_millis) = response.now_millis {
+            let reading = Reading { asked_at, peer_millis, answered_at: sender.status.clock.now_millis() };
+            self.note_clock(receipts, reading).await;
+        }
         self.heard.lock().sees_duplicate = response.sees_duplicate;
         if joined_at.is_none() && response.uncopied.is_some() {
             exchanged.joined_at = response.progress.as_ref().map(|progress| progress.flow.now);
@@ -181,6 +191,20 @@ impl Contact {
                 .set(&self.site, now, loss, |last| reported.map(|(it, at)| it.keeping(last, at)).unwrap_or_default());
         }
         Ok(())
+    }
+
+    /// Tells the store if the offset of the peer's clock has changed. After a failure, the next answer repeats that.
+    async fn note_clock(&self, receipts: &Receipts, reading: Reading) {
+        let change = self.offset.lock().change(reading);
+        if let Some((ahead_millis, since_millis)) = change {
+            let data = RecoverableData(&*receipts.store);
+            match timeout(STORE_TIMEOUT, data.note_peer_clock(&self.site, since_millis, ahead_millis)).await {
+                // An external store and one of release 0.4.0 have no use for it.
+                Ok(Ok(()) | Err(Error::Invalid(_))) => self.offset.lock().ahead_millis = Some(ahead_millis),
+                _ => return,
+            }
+        }
+        self.offset.lock().measured_at = reading.answered_at;
     }
 
     /// Moves the high-water mark of the local store past what the peer has confirmed, here and at the peer. Restoring an older

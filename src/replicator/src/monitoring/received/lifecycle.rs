@@ -1,5 +1,5 @@
-//! Tells the store until when the site has the changes of each bucket whose lifecycle scan waits, and reports the peers that
-//! hold a scan up.
+//! Tells the store until when the site has the changes of each bucket whose lifecycle scan or view waits, and reports the
+//! peers that hold a scan up.
 //!
 //! A bucket's *sources* are the peers that may write to it and send it here, apart from those that a forced failover went without.
 use super::Receipts;
@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::lifecycle::sources::{self, Receipt, Waits};
 use storage_core::worker::{self, Worker};
+use storage_object::site_roles::Group;
 use tokio::time::{sleep, timeout};
 
 /// The pause between two requests. It grows with the number of scans that wait, because each request names them all.
@@ -113,7 +114,13 @@ impl LifecycleSources {
     /// Finds out what the site has received of the buckets that wait, and renews the conditions.
     async fn receipts(&self, waits: &Waits) -> sources::Receipts {
         let (mut all, mut due) = (Vec::new(), HashSet::new());
+        let mut receipts = sources::Receipts::new();
         for (bucket, wait) in waits {
+            if let Some(viewed) = bucket.strip_suffix(sources::OF_VIEW) {
+                let lowest = self.writers(viewed).iter().filter_map(|writer| self.horizon(writer, viewed)).min();
+                receipts.insert(bucket.clone(), lowest.map_or(Receipt::NoSources, Receipt::Until));
+                continue;
+            }
             let found = self.sources_of(bucket);
             due.extend(due_exchanges(bucket, &found, wait.until_millis));
             all.push((bucket.clone(), *wait, found));
@@ -123,7 +130,6 @@ impl LifecycleSources {
         let sender = &self.received.sender;
         let now = sender.status.clock.now_millis();
         let is_full = matches!(self.received.write_obstacle(), Some(GroupState::Full));
-        let mut receipts = sources::Receipts::new();
         let mut holdups: BTreeMap<String, Holdup> = BTreeMap::new();
         for (bucket, wait, found) in all {
             let mut lowest: Option<u64> = None;
@@ -211,8 +217,8 @@ impl LifecycleSources {
         })
     }
 
-    /// Returns until when this site has a peer's changes to a bucket and its rules, or `None` if the peer is no source.
-    fn received_until(&self, writer: &Writer, heard: &Heard, bucket: &str) -> Option<u64> {
+    /// Returns until when this site has a peer's changes to the objects of a bucket, or `None` if the peer is no source.
+    fn objects_received_until(&self, writer: &Writer, heard: &Heard, bucket: &str) -> Option<u64> {
         let (sender, peer) = (&self.received.sender, writer.peer.as_str());
         let is_lost = sender.refill.outages.find(bucket, |own| own.awaits(&writer.site)).is_some();
         // A peer that merely does not support the request has no stall.
@@ -223,7 +229,34 @@ impl LifecycleSources {
 
         let figure = self.received.figures.get(&writer.site);
         let is_bound = sender.members.binding(peer, bucket).is_some_and(|binding| binding.receives);
-        let objects = objects_until(figure.as_ref().map(|it| &it.table), bucket, is_bound, writer.is_two_way)?;
+        objects_until(figure.as_ref().map(|it| &it.table), bucket, is_bound, writer.is_two_way)
+    }
+
+    /// Returns the local time before which a peer can no longer change the past of a bucket, or `None` if it cannot at all.
+    fn horizon(&self, writer: &Writer, bucket: &str) -> Option<u64> {
+        let site = &writer.site;
+        let for_scans = self.objects_received_until(writer, &self.received.heard(site), bucket)?;
+
+        // Unlike a scan, a view needs no rules, so the time of a disconnected link counts too.
+        let reported = self.received.figures.get(site).and_then(|it| it.table.time_of(it.table.buckets.get(bucket)?));
+        let until = for_scans.max(reported.unwrap_or(0));
+
+        // A standby has written nothing since its term began.
+        let is_idle_standby = |own: &Group| {
+            let is_standby = own.consent.peers.contains(site) && own.term.active.as_ref().is_some_and(|it| it != site);
+            is_standby && until >= own.term.at
+        };
+        if self.received.sender.refill.outages.find(bucket, is_idle_standby).is_some() {
+            return None;
+        }
+        let ahead_millis = if until == 0 { 0 } else { self.received.ahead_millis(site) };
+        Some(until.saturating_add_signed(ahead_millis.saturating_neg()))
+    }
+
+    /// Returns until when this site has a peer's changes to a bucket and its rules, or `None` if the peer is no source.
+    fn received_until(&self, writer: &Writer, heard: &Heard, bucket: &str) -> Option<u64> {
+        let (sender, peer) = (&self.received.sender, writer.peer.as_str());
+        let objects = self.objects_received_until(writer, heard, bucket)?;
 
         // Only an exchange of settings has a time. Offers are exchanged at the end of each round.
         if !sender.members.shares_expiry(peer, bucket) {

@@ -65,6 +65,8 @@ pub(super) struct Response {
     pub uncopied: Option<BTreeSet<String>>,
     /// Whether two instances of the caller's site are calling.
     pub sees_duplicate: bool,
+    /// The site's wall clock in Unix milliseconds. Release 0.4.0 does not send it.
+    pub now_millis: Option<u64>,
 }
 
 pub(crate) struct Sender {
@@ -114,7 +116,8 @@ impl Sender {
         } else {
             None
         };
-        Response { progress, offer: *self.offer.lock(), mark, remembers, uncopied, sees_duplicate }
+        let now_millis = Some(self.status.clock.now_millis());
+        Response { progress, offer: *self.offer.lock(), mark, remembers, uncopied, sees_duplicate, now_millis }
     }
 
     pub(super) async fn summary(&self) -> Summary {

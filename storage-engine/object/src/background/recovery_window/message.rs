@@ -1,6 +1,6 @@
 //! The requests of the private API about recoverable data and the ordered change feed, and their responses.
 //! Times are Unix milliseconds.
-use super::{Entry, HistoryPage, HistoryQuery, Position, SettingChange};
+use super::{Entry, HistoryPage, HistoryQuery, PeerClock, Position, SettingChange};
 use crate::metadata::audit::deletes::{DeleteQuery, DeleteRecord};
 use crate::metadata::feed::ordered::{OrderedBatch, Setting};
 use crate::metadata::lifecycle_place::Place;
@@ -30,6 +30,8 @@ pub enum Request {
     Removal { bucket: String, key: String, id: [u8; 16] },
     Deletes(DeleteQuery),
     Erase(Erase),
+    PeerClock { site: String },
+    NotePeerClock { site: String, since_millis: u64, ahead_millis: i64 },
     SetOrder { bucket: String, consumer: String, setting: Setting },
     Changes { bucket: String, consumer: String, cursor: Option<Cursor>, limit: usize },
 }
@@ -52,6 +54,8 @@ pub enum Response {
     Removal(Option<Removal>),
     Deletes(Vec<DeleteRecord>),
     Erase(Erased),
+    PeerClock(PeerClock),
+    NotePeerClock(()),
     /// The bits of [`OrderedBatch::ordered_from`].
     SetOrder(u64),
     Changes(OrderedBatch),

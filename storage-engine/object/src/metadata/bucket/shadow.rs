@@ -3,17 +3,24 @@
 //! All buckets that ever have one name share a shadow bucket, which holds their kept records. The system object
 //! `recoverable/NAME` is written before the first of them, so that healing finds them all. `recoverable/NAME/ID` has the settings
 //! of a deleted bucket. It is written before the deletion, and counts only once that bucket is gone.
+use super::peer_clocks::CachedClocks;
 use super::state::{RecoveryWindow, StoredBucket};
 use super::{Buckets, document_key, from_document};
 use crate::metadata::system::document::{DocumentContent, SystemDocument};
 use crate::metadata::system::turns::Turns;
 use crate::{Bucket, Error, Versioning};
 use std::collections::{BTreeMap, BTreeSet};
+use storage_core::clock::SKEW_MAX_MILLIS;
 use storage_model::record::{BucketId, RECOVERABLE};
+use storage_model::version::Version;
 use tokio::sync::{Mutex, MutexGuard};
 
 /// The field of a shadow bucket with the time up to which an administrator has freed it.
 const FREED: &str = "freed_millis";
+/// The field of a shadow bucket with a date up to which a view must read all versions. See [`Buckets::note_irregular`].
+const IRREGULAR: &str = "irregular_millis";
+/// That date is rounded up to a multiple of this, so that an outage does not save it with each write.
+const IRREGULAR_STEP_MILLIS: u64 = 600_000;
 /// The field of a deleted bucket with the time of its deletion.
 const DELETED: &str = "deleted_millis";
 
@@ -23,6 +30,7 @@ type Cached = Option<BTreeMap<String, SystemDocument>>;
 #[derive(Default)]
 pub(crate) struct Shadows {
     cached: Mutex<Cached>,
+    pub(super) clocks: CachedClocks,
     /// Held for a key from the read of a version until its kept record is written, and while such a record is freed.
     pub(crate) keys: Turns<1_024>,
 }
@@ -131,11 +139,47 @@ impl Buckets {
 
     /// Ensures that the shadow bucket of a name is listed, and counts as freed at least up to this time.
     pub(crate) async fn note_shadow(&self, name: &str, freed_millis: u64) -> Result<(), Error> {
+        self.raise_shadow_field(name, FREED, freed_millis).await
+    }
+
+    /// Returns the date up to which versions may say something about much earlier times, or 0 if none does.
+    pub(crate) async fn irregular_millis(&self, name: &str) -> Result<u64, Error> {
+        Ok(self
+            .lock_shadows()
+            .await?
+            .as_ref()
+            .and_then(|all| all.get(name))
+            .map_or(0, |it| millis_field(it, IRREGULAR)))
+    }
+
+    /// Saves that a version with this date may matter to much earlier times. Views otherwise skip what is dated later than a
+    /// tolerated clock skew explains.
+    pub(crate) async fn note_irregular(&self, name: &str, date_millis: u64) -> Result<(), Error> {
+        self.raise_shadow_field(name, IRREGULAR, (date_millis + 1).next_multiple_of(IRREGULAR_STEP_MILLIS)).await
+    }
+
+    /// Calls [`Self::note_irregular`] for a version that may hide a late write, or that a wrong clock has dated.
+    pub(crate) async fn note_if_irregular(&self, name: &str, version: &Version) -> Result<(), Error> {
+        let Some(birth) = &version.birth else { return Ok(()) };
+        let date = birth.order.hlc.millis();
+        let visible_by = birth.visible_at().unwrap_or(date).min(self.system.sets.clock.history_millis());
+        let is_irregular =
+            date.saturating_sub(visible_by) > SKEW_MAX_MILLIS || birth.is_cover() || birth.succession().is_some();
+        if is_irregular && Box::pin(self.recovery_window(name)).await?.is_some() {
+            Box::pin(self.note_irregular(name, date)).await?;
+        }
+        Ok(())
+    }
+
+    /// Ensures that the shadow bucket of a name is listed, and that one of its times is at least `millis`.
+    async fn raise_shadow_field(&self, name: &str, field: &str, millis: u64) -> Result<(), Error> {
         let mut cached = self.lock_shadows().await?;
-        if cached.as_ref().and_then(|all| all.get(name)).is_some_and(|it| millis_field(it, FREED) >= freed_millis) {
+        let held = cached.as_ref().and_then(|all| all.get(name));
+        if held.is_some_and(|it| millis_field(it, field) >= millis) {
             return Ok(());
         }
-        let fields = [(FREED.to_owned(), freed_millis.to_string())].into();
+        let mut fields = held.map(|it| it.content.fields.clone()).unwrap_or_default();
+        fields.insert(field.to_owned(), millis.to_string());
         self.write_shadows(&mut cached, name, Some(DocumentContent { fields, ..Default::default() })).await
     }
 

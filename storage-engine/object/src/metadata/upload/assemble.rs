@@ -33,6 +33,8 @@ pub(crate) struct AssembledObject {
     pub(crate) conditions: Conditions,
     /// The retention and legal hold with which the version is created.
     pub(crate) guards: Guards,
+    /// The optional fields of the version's birth that say from when clients could see it.
+    pub(crate) visibility: Fields,
     /// The object's size, ETag, checksums, parts and blobs. Its `fields` only hold its references.
     pub(crate) content: DocumentContent,
 }

@@ -59,6 +59,7 @@ const ACCESS: &str = "access";
 const INITIATOR: &str = "initiator";
 const OPTIONS: &str = "options";
 const GUARDS: &str = "guards";
+const VISIBILITY: &str = "visibility";
 const ORDER: &str = "order";
 const BASE: &str = "base";
 const IF_MATCH: &str = "if_match";
@@ -92,6 +93,7 @@ impl UploadDocument {
             made_by: MadeBy::UPLOAD,
             unknown: References::from_document(&whole.content.fields).to_fields(),
         });
+        version.birth.iter_mut().for_each(|birth| birth.unknown.join(&whole.visibility));
         if whole.conditions.are_set() {
             version.birth.iter_mut().for_each(Birth::set_conditional);
         }
@@ -169,6 +171,7 @@ impl UploadDocument {
             put(ORDER, Some(order_text(&whole.order)));
             put(BASE, whole.base.as_ref().map(order_text));
             put(GUARDS, (!whole.guards.is_empty()).then(|| BASE64.encode(whole.guards.to_fields().to_bytes())));
+            put(VISIBILITY, (!whole.visibility.is_empty()).then(|| BASE64.encode(whole.visibility.to_bytes())));
             put(IF_MATCH, whole.conditions.if_match.clone());
             put(IF_NONE_MATCH, whole.conditions.if_none_match.clone());
         }
@@ -197,6 +200,13 @@ impl UploadDocument {
                 guards: match fields.get(GUARDS) {
                     Some(text) => guards_of(text).ok_or_else(|| broken(GUARDS))?,
                     None => Guards::default(),
+                },
+                visibility: match fields.get(VISIBILITY) {
+                    Some(text) => {
+                        let bytes = BASE64.decode(text).map_err(|_| broken(VISIBILITY))?;
+                        Fields::parse(&bytes).map_err(|_| broken(VISIBILITY))?
+                    }
+                    None => Fields::default(),
                 },
                 conditions: Conditions {
                     if_match: fields.get(IF_MATCH).cloned(),

@@ -169,7 +169,7 @@ impl VersionWriter {
         let is_marker = found.as_ref().is_some_and(|r| r.version.is_delete_marker());
         if let Some(found) = found.filter(|r| r.version.purged().is_none()) {
             let (later_guards, seen) = guards_for_purge(&found.version, options.bypass, self.sets.clock.present())?;
-            let stamp = self.stamp(self.sets.clock.stamp(found.version.max_hlc())).removing(&found.version);
+            let stamp = self.visible_stamp(self.sets.clock.stamp(found.version.max_hlc())).removing(&found.version);
             let stamp = if options.is_erasure { stamp.erasing() } else { stamp };
             Box::pin(self.keep(bucket, &found.version, &stamp)).await?;
             let is_guarded = !seen.is_empty();
@@ -257,7 +257,7 @@ impl VersionWriter {
         let make = |hlc: Hlc, version_id, _| {
             let order = Order { hlc, origin: self.origin.clone(), version_id };
             let mut version = marker(key, order, null.birth.as_ref().map(|birth| birth.order.clone()));
-            let stamp = self.stamp(hlc).removing(null);
+            let stamp = self.visible_stamp(hlc).removing(null);
             version.purges = Purges::from(if options.is_erasure { stamp.erasing() } else { stamp });
             version
         };

@@ -405,6 +405,7 @@ impl Operations {
         // The object must sort above all existing versions, whatever the clocks of their writers said.
         let newest = records.iter().filter_map(|r| r.version.birth.as_ref()).map(|b| b.order.clone()).max();
         let above = records.iter().map(|r| r.version.max_hlc()).max().unwrap_or(Hlc::ZERO);
+        let succession = self.succession(bucket, &upload.key).await?;
         let hlc = self.sets.clock.stamp(above);
         let version_id = match bucket.versioning {
             Versioning::Enabled => version_id_of(&upload.id, entropy::id_at(hlc.millis())),
@@ -412,7 +413,9 @@ impl Operations {
         };
         let order = Order { hlc, origin: self.system.origin.clone(), version_id };
         let guards = bucket.guards_at_birth(&open.protection, &self.writer.stamp(hlc), self.sets.clock.present());
-        let whole = AssembledObject { order, base: newest, conditions: conditions.clone(), guards, content };
+        let visibility = self.visibility_fields(&order, succession.as_ref());
+        let whole =
+            AssembledObject { order, base: newest, conditions: conditions.clone(), guards, visibility, content };
         let next = UploadDocument { state: UploadState::Completing(Box::new(whole)), ..open.clone() };
         let key = upload_key(bucket.id, &upload.key, &upload.id);
         let order = self.system.swap_document(&key, Some(seen), Some(&next.to_content())).await?;

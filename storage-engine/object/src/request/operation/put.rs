@@ -203,6 +203,12 @@ impl Operations {
             None => Ok(None),
         };
 
+        let succession = self.succession(bucket, key).await?;
+        let make_visible = |hlc: Hlc, id: VersionId, base: Option<Order>| {
+            self.with_visibility(make(hlc, id, base), hlc, succession.as_ref())
+        };
+        let make: Make<'_> = &make_visible;
+
         // A bucket has a policy if its rules involve other sites in a write.
         let policy = self.coordinator.policy(&bucket.name).await?;
 

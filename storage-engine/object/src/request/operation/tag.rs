@@ -69,7 +69,7 @@ impl Operations {
         for _ in 0..RACES_MAX {
             let opened = self.reader.open(name, key, version).await?;
             let id = opened.record.id();
-            let stamp = self.writer.stamp(self.sets.clock.stamp(opened.version().max_hlc()));
+            let stamp = self.writer.visible_stamp(self.sets.clock.stamp(opened.version().max_hlc()));
             // With the new tags, the version may match another replication rule.
             let mut changed = opened.version().clone();
             set(stamp.clone(), &mut changed);
@@ -77,10 +77,10 @@ impl Operations {
             let mut version = Version::blank(key, id);
             set(stamp, &mut version);
             if let Some(tags) = &version.tags {
-                Box::pin(self.writer.keep_tags(&bucket, opened.version(), tags.stamp.hlc)).await?;
+                Box::pin(self.writer.keep_tags(&bucket, opened.version(), &tags.stamp)).await?;
             }
             let done = if id.is_null() {
-                let change = |hlc, version: &mut Version| set(self.writer.stamp(hlc), version);
+                let change = |hlc, version: &mut Version| set(self.writer.visible_stamp(hlc), version);
                 self.writer.rewrite_null(&bucket, &opened.record, &change, traceparent.clone()).await?
             } else {
                 self.writer.join(bucket.id, version.clone(), opened.version(), traceparent.clone()).await?;

@@ -4,6 +4,8 @@
 use super::Reader;
 use crate::metadata::bucket::kept::{Kept, kept_ids};
 use crate::metadata::bucket::past::{Entry, Stored, source_id};
+use crate::metadata::bucket::peer_clocks::PeerClocks;
+use crate::metadata::bucket::successors::Successors;
 use crate::pool::Sets;
 use crate::set::scan::{Depth, ScannedKey};
 use crate::{Error, OpenedVersion};
@@ -42,12 +44,15 @@ pub struct Position {
     pub key: String,
     /// The HLC of the newest versions of the key that are still to come, or `None` if the key is finished.
     rest: Option<u64>,
+    /// What the key's newer versions say about that rest.
+    #[serde(default, skip_serializing_if = "Successors::is_empty")]
+    successors: Successors,
 }
 
 impl Position {
     /// Returns the position behind all versions of a key.
     pub fn after(key: impl Into<String>) -> Position {
-        Position { key: key.into(), rest: None }
+        Position { key: key.into(), rest: None, successors: Successors::default() }
     }
 }
 
@@ -62,9 +67,18 @@ impl Reader {
     pub(crate) async fn history(&self, query: &HistoryQuery) -> Result<HistoryPage, Error> {
         let current = self.buckets.current(&query.bucket).await?.map(|held| held.bucket.id);
         let buckets: Vec<_> = current.into_iter().chain([BucketId::shadow_of(&query.bucket)]).collect();
-        let (records, next) =
+        let (records, mut next) =
             live_records(&self.sets, &buckets, &query.prefix, query.after.as_ref(), query.limit).await?;
-        Ok(HistoryPage { entries: entries_of(records)?, next })
+
+        let mut reading = Reading::new(self.buckets.peer_clocks().await?);
+        if let Some(after) = &query.after {
+            (reading.key, reading.successors) = (after.key.clone(), after.successors.clone());
+        }
+        let entries = reading.entries(records)?.into_iter().map(|held| held.entry).collect();
+        if let Some(next) = next.as_mut().filter(|next| next.rest.is_some() && next.key == reading.key) {
+            next.successors = reading.successors;
+        }
+        Ok(HistoryPage { entries, next })
     }
 
     pub(crate) async fn history_entry(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Entry>, Error> {
@@ -134,13 +148,39 @@ pub(super) struct Held {
     pub(super) record: Record,
 }
 
-/// Turns live records of a bucket and its shadow bucket into one entry per version, in the order of a [`HistoryPage`].
-pub(crate) fn entries_of(records: Vec<Record>) -> Result<Vec<Entry>, Error> {
-    Ok(entries_with_records(records)?.into_iter().map(|held| held.entry).collect())
+/// One pass over a history, which corrects the times of each entry by its site's clock and by the newer versions of its key.
+pub(super) struct Reading {
+    clocks: Arc<PeerClocks>,
+    /// The key of the last entry.
+    key: String,
+    successors: Successors,
 }
 
-/// Returns the same entries as [`entries_of`], each with its record.
-pub(super) fn entries_with_records(records: Vec<Record>) -> Result<Vec<Held>, Error> {
+impl Reading {
+    pub(super) fn new(clocks: Arc<PeerClocks>) -> Reading {
+        Reading { clocks, key: String::new(), successors: Successors::default() }
+    }
+
+    /// Returns the entries of the next live records, in the order of a [`HistoryPage`].
+    pub(super) fn entries(&mut self, records: Vec<Record>) -> Result<Vec<Held>, Error> {
+        let mut all = entries_with_records(records)?;
+        for Held { entry, .. } in &mut all {
+            if entry.version.key != self.key {
+                self.key.clone_from(&entry.version.key);
+                self.successors = Successors::default();
+            }
+
+            let arrived = entry.stored.map(Stored::millis).or(entry.removed_millis).unwrap_or(0);
+            let ahead = entry.order().map_or(0, |order| self.clocks.ahead_millis(order.origin.as_str(), arrived));
+            entry.timing.ahead_millis = ahead;
+            self.successors.pass(entry);
+        }
+        Ok(all)
+    }
+}
+
+/// Turns live records of a bucket and its shadow bucket into one entry per version, in the order of a [`HistoryPage`].
+fn entries_with_records(records: Vec<Record>) -> Result<Vec<Held>, Error> {
     let mut all = Vec::with_capacity(records.len());
     let mut earlier_tags = BTreeMap::new();
     for mut record in records {
@@ -275,7 +315,7 @@ pub(crate) async fn live_records(
         bytes += records.iter().map(|record| record.version.to_bytes().len()).sum::<usize>();
         page.extend(records);
         if rest.is_some() || bytes >= PAGE_BYTES {
-            return Ok((page, Some(Position { key, rest: rest.map(Hlc::bits) })));
+            return Ok((page, Some(Position { key, rest: rest.map(Hlc::bits), successors: Successors::default() })));
         }
     }
     Ok((page, through.map(Position::after)))

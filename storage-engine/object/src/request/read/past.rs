@@ -2,16 +2,18 @@
 //!
 //! Nothing is copied: each request reads the history, and asks its entries whether they existed at that time.
 use super::Reader;
-use super::history::{Held, entries_with_records, records_of_key};
+use super::history::{Held, Reading, records_of_key};
 use crate::metadata::bucket::past::incarnation_at;
+use crate::metadata::bucket::peer_clocks::PeerClocks;
 use crate::metadata::bucket::state::StoredBucket;
 use crate::{Bucket, Error, OpenedVersion};
 use std::sync::Arc;
 use storage_core::access::view::exact_time;
+use storage_core::clock::SKEW_MAX_MILLIS;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Hlc, VersionId};
 
-/// The versions of a key that are read first. The newest one that is old enough is nearly always the right one.
+/// The versions of a key that are read first. Most keys have no more than these around the time of a view.
 const VERSIONS_AT_FIRST: usize = 2;
 
 /// A bucket at a time that its history covers.
@@ -23,6 +25,18 @@ pub struct PastBucket {
     /// The bucket that has the name now.
     pub(super) current: Option<Bucket>,
     pub(super) reader: Arc<Reader>,
+    /// Whether no lost site can change this time any more, as far as that is known.
+    pub(super) is_final: bool,
+    clocks: Arc<PeerClocks>,
+    /// Versions up to this date can say something about any earlier time, or about older versions.
+    irregular_until: Hlc,
+}
+
+/// A position in the versions of one key, which are read newest first.
+pub(super) struct KeyCursor {
+    /// The date of the next versions, or `None` after the last.
+    from: Option<Hlc>,
+    reading: Reading,
 }
 
 /// A version as it was at an earlier time.
@@ -78,10 +92,12 @@ impl Reader {
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`] if there was none. [`Error::Conflict`] if the history does not cover that time.
+    /// [`Error::Replication`] if that time has not come yet.
     pub async fn past_bucket(self: &Arc<Self>, name: &str, at_millis: u64) -> Result<PastBucket, Error> {
-        let now = self.sets.clock.present().millis();
+        let now = self.sets.clock.history_millis();
         if at_millis > now {
-            return Err(Error::unavailable(format!("{} is still in the future at this site", exact_time(at_millis))));
+            let (then, now) = (exact_time(at_millis), exact_time(now));
+            return Err(Error::Replication(format!("{then} is still in the future at this site, where it is {now}")));
         }
 
         let current = self.buckets.current(name).await?;
@@ -93,7 +109,19 @@ impl Reader {
         let freed = self.buckets.freed_millis(name).await?.unwrap_or(0);
         let mut bucket = bucket_covering_time(name, &all, freed, at_millis, now)?.clone();
         bucket.uses_tiers = all.iter().any(|(held, _)| held.bucket.uses_tiers);
-        Ok(PastBucket { bucket, at_millis, current: current.map(|held| held.bucket), reader: self.clone() })
+        self.view_of(bucket, current.map(|held| held.bucket), at_millis).await
+    }
+
+    /// Returns the view of a bucket without any check. `current` is the bucket that has its name now.
+    pub(super) async fn view_of(
+        self: &Arc<Self>,
+        bucket: Bucket,
+        current: Option<Bucket>,
+        at_millis: u64,
+    ) -> Result<PastBucket, Error> {
+        let clocks = self.buckets.peer_clocks().await?;
+        let irregular_until = Hlc::from_millis(self.buckets.irregular_millis(&bucket.name).await?);
+        Ok(PastBucket { bucket, at_millis, current, reader: self.clone(), is_final: true, clocks, irregular_until })
     }
 }
 
@@ -118,7 +146,7 @@ impl PastBucket {
         }
 
         let opened = self.reader.opened(&self.bucket, record.into(), version.is_none()).await?;
-        Ok(PastVersion { opened, has_data, is_certain })
+        Ok(PastVersion { opened, has_data, is_certain: is_certain && self.is_final })
     }
 
     /// Returns the buckets whose records are the history, in the order in which they must be read.
@@ -126,14 +154,22 @@ impl PastBucket {
         self.current.iter().map(|it| it.id).chain([BucketId::shadow_of(&self.bucket.name)]).collect()
     }
 
-    /// Returns the latest date that a version of that time can have.
+    /// Returns the latest date that a version of that time can have, unless it is irregular.
     pub(super) fn end(&self) -> Hlc {
-        Hlc::from_millis(self.at_millis + 1).before()
+        Hlc::from_millis(self.at_millis + SKEW_MAX_MILLIS + 1).before()
     }
 
-    /// Returns the versions that existed at the view's time, newest first, given the live records of one key.
+    /// Returns the versions that existed at the view's time, newest first, given all live records of one key.
     pub(super) fn existing(&self, records: Vec<Record>) -> Result<Vec<Existing>, Error> {
-        Ok(entries_with_records(records)?.into_iter().filter_map(|held| self.as_it_was(held)).collect())
+        self.next_existing(&mut self.reading(), records)
+    }
+
+    pub(super) fn reading(&self) -> Reading {
+        Reading::new(self.clocks.clone())
+    }
+
+    fn next_existing(&self, reading: &mut Reading, records: Vec<Record>) -> Result<Vec<Existing>, Error> {
+        Ok(reading.entries(records)?.into_iter().filter_map(|held| self.as_it_was(held)).collect())
     }
 
     fn as_it_was(&self, Held { entry, record }: Held) -> Option<Existing> {
@@ -142,15 +178,22 @@ impl PastBucket {
         Some(Existing { record, has_data: past.entry.has_data, is_certain: past.is_certain })
     }
 
-    /// Returns the versions that existed among about `limit` that are dated `from` or earlier, and the date of the next ones.
+    /// Returns a cursor that passes the versions which are dated `from` or earlier, and perhaps some later ones.
+    pub(super) fn cursor(&self, from: Hlc) -> KeyCursor {
+        KeyCursor { from: Some(from.max(self.irregular_until)), reading: self.reading() }
+    }
+
+    /// Returns the versions that existed among about the next `limit`, or `None` after the last.
     pub(super) async fn page_of_key(
         &self,
         key: &str,
-        from: Hlc,
+        cursor: &mut KeyCursor,
         limit: usize,
-    ) -> Result<(Vec<Existing>, Option<Hlc>), Error> {
+    ) -> Result<Option<Vec<Existing>>, Error> {
+        let Some(from) = cursor.from else { return Ok(None) };
         let (records, rest) = records_of_key(&self.reader.sets, &self.sources(), key, Some(from), limit).await?;
-        Ok((self.existing(records)?, rest))
+        cursor.from = rest;
+        self.next_existing(&mut cursor.reading, records).map(Some)
     }
 
     /// Returns the object or delete marker that was current.
@@ -166,27 +209,30 @@ impl PastBucket {
         }
 
         let found = self.reader.find_recoverable(&self.bucket.name, key, id).await?;
-        let Some(held) = entries_with_records(found.into_iter().collect())?.pop() else { return Ok(None) };
+        let Some(held) = self.reading().entries(found.into_iter().collect())?.pop() else {
+            return Ok(None);
+        };
 
-        // Only a search also finds the record with the earlier tags.
-        let was_retagged = held.entry.existed_at(self.at_millis) && held.entry.tagged_at() > self.at_millis;
+        // Only a search also finds the record with the earlier tags, and the versions that hide a late write.
+        let is_retagged = held.entry.existed_at(self.at_millis) && held.entry.retagged_at().is_some();
         match held.entry.order() {
-            Some(order) if was_retagged => self.search(key, order.hlc, Some(held.entry.version.id)).await,
+            Some(order) if is_retagged || order.hlc < self.irregular_until => {
+                self.search(key, order.hlc, Some(held.entry.version.id)).await
+            }
             _ => Ok(self.as_it_was(held)),
         }
     }
 
-    /// Returns the newest version that existed, is dated `from` or earlier, and has the ID if there is one.
-    async fn search(&self, key: &str, mut from: Hlc, id: Option<VersionId>) -> Result<Option<Existing>, Error> {
-        let mut limit = VERSIONS_AT_FIRST;
-        loop {
-            let (page, rest) = self.page_of_key(key, from, limit).await?;
-            let found = page.into_iter().find(|it| id.is_none_or(|id| it.record.id() == id));
-            match rest {
-                Some(rest) if found.is_none() => from = rest,
-                _ => return Ok(found),
+    /// Returns the newest version that existed, and has the ID if there is one. It is known to be dated `from` or earlier, unless
+    /// it is irregular.
+    async fn search(&self, key: &str, from: Hlc, id: Option<VersionId>) -> Result<Option<Existing>, Error> {
+        let (mut cursor, mut limit) = (self.cursor(from), VERSIONS_AT_FIRST);
+        while let Some(page) = self.page_of_key(key, &mut cursor, limit).await? {
+            if let Some(found) = page.into_iter().find(|it| id.is_none_or(|id| it.record.id() == id)) {
+                return Ok(Some(found));
             }
             limit = limit.saturating_mul(4);
         }
+        Ok(None)
     }
 }

@@ -106,6 +106,7 @@ impl Replicas {
         // Ballots rise above the replica's timestamp, so that a later local write sorts above it.
         let latest = Hlc::from_millis(self.sets.clock.now_millis().saturating_add(DATE_AHEAD_MAX_MILLIS));
         self.sets.clock.observe(version.max_hlc().min(latest));
+        self.buckets.note_if_irregular(&bucket.name, &version).await?;
         if version.id.is_null() {
             // Boxed, so that this rare path does not enlarge the future of every replica.
             return Box::pin(self.apply_null(bucket, version, source, traceparent)).await;
@@ -184,7 +185,7 @@ impl Replicas {
             Box::pin(self.writer.keep(bucket, &whole, purge)).await?;
         }
         if let Some(tags) = after.tags.as_ref().filter(|_| after.tags != held.tags && after.purged().is_none()) {
-            Box::pin(self.writer.keep_tags(bucket, &held, tags.stamp.hlc)).await?;
+            Box::pin(self.writer.keep_tags(bucket, &held, &tags.stamp)).await?;
         }
         if is_changed {
             self.writer.join(bucket.id, news, &held, traceparent).await?;
@@ -225,8 +226,7 @@ impl Replicas {
         let make = |_, _, _| version.clone();
         let draft = RecordDraft { bucket: bucket.id, key: &version.key, id, make: &make, data, test, traceparent };
         if version.id.is_null() {
-            let dated = version.birth.as_ref().map(|birth| birth.order.hlc);
-            return Box::pin(self.writer.write_null(bucket, draft, dated, Keeping::FromNow)).await.map(drop);
+            return Box::pin(self.writer.write_null(bucket, draft, Some(version), Keeping::FromNow)).await.map(drop);
         }
         self.sets.write(draft).await.map(drop)
     }

@@ -121,7 +121,7 @@ impl VersionWriter {
             Box::pin(self.keep(bucket, &held.version, purge)).await?;
         }
         if let Some(tags) = joined.tags.as_ref().filter(|_| joined.tags != held.version.tags) {
-            Box::pin(self.keep_tags(bucket, &held.version, tags.stamp.hlc)).await?;
+            Box::pin(self.keep_tags(bucket, &held.version, &tags.stamp)).await?;
         }
         let join = |_, mine: &mut Version| _ = merge::join(mine, change);
         Ok(self.rewrite_null(bucket, held, &join, traceparent).await?.then_some(Applied::Applied))

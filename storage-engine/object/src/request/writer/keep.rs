@@ -3,7 +3,7 @@
 //! A crash between the two steps leaves a kept record of a live version. Readers of the history ignore it, and it expires.
 use super::VersionWriter;
 use crate::metadata::bucket::kept::{Kept, kept_ids};
-use crate::metadata::bucket::past::Entry;
+use crate::metadata::bucket::past::{Entry, Timing};
 use crate::metadata::bucket::state::{DAY_MILLIS, RecoveryWindow};
 use crate::set::ballot::{NewId, RecordDraft};
 use crate::set::blob::BlobSet;
@@ -12,7 +12,7 @@ use crate::{Bucket, Error};
 use futures::FutureExt;
 use storage_core::shared_buckets::DEFAULT_DAYS;
 use storage_model::record::{BucketId, Record};
-use storage_model::version::{Birth, Hlc, Stamp, Version, VersionId};
+use storage_model::version::{Birth, Hlc, Origin, Stamp, Version, VersionId};
 
 /// How many versions from just before a time are searched for one that hides an expiring version.
 const SUCCESSORS_MAX: usize = 4;
@@ -31,6 +31,13 @@ pub(crate) enum Keeping {
     Never,
 }
 
+/// From when a version counts as removed at this site, in Unix milliseconds, and who removed it.
+#[derive(Clone, Copy)]
+struct Removed<'a> {
+    millis: u64,
+    by: &'a Origin,
+}
+
 /// When the window of one kept record begins.
 #[derive(Clone, Copy)]
 enum KeptSince {
@@ -39,6 +46,15 @@ enum KeptSince {
     Hidden(u64),
     /// Like `Hidden`, but the record stays only for the default length from now on.
     Limited(u64),
+}
+
+/// Returns where a null version was written and from when it was visible, or else the permanent delete that it stands for.
+fn stamp_of_write(version: &Version) -> Option<Stamp> {
+    if let Some(purge) = version.purged().filter(|purge| !purge.origin.is_lifecycle()) {
+        return Some(purge.clone());
+    }
+    let birth = version.birth.as_ref()?;
+    Some(Stamp::new(birth.visible_at().map_or(birth.order.hlc, Hlc::from_millis), birth.order.origin.clone()))
 }
 
 impl VersionWriter {
@@ -69,8 +85,7 @@ impl VersionWriter {
         let held = self.sets.read_one(bucket.id, &version.key, version.id).await?.map(|(record, _)| record);
         let now = self.sets.clock.now_millis();
 
-        // A lifecycle rule dates its purge with the time at which it was due, but the version was visible until now.
-        let removed = if purge.origin.is_lifecycle() { None } else { Some(purge.hlc) };
+        let removed = Removed { millis: self.local_millis(purge).await?, by: &purge.origin };
 
         // Under Object Lock the data stays for another window anyway, and only a kept record counts against a team's limit.
         let must_count = bucket.keeps_purged() && self.buckets.team_of(&bucket.name).await?.is_some();
@@ -93,12 +108,13 @@ impl VersionWriter {
         self.write_kept(bucket, window, &record.version, Some(&record), removed, since).await
     }
 
-    /// Commits a null version, and keeps the one that it replaces as [`Self::keep`] does. `dated` is the date of a replica.
+    /// Commits a null version, and keeps the one that it replaces as [`Self::keep`] does. `replica` is the new version, if it
+    /// comes from another site.
     pub(crate) async fn write_null(
         &self,
         bucket: &Bucket,
         draft: RecordDraft<'_>,
-        dated: Option<Hlc>,
+        replica: Option<&Version>,
         keeping: Keeping,
     ) -> Result<Record, Error> {
         let window = self.buckets.recovery_window(&bucket.name).await?;
@@ -124,16 +140,25 @@ impl VersionWriter {
         let Some(since) = self.kept_since(&null, window, keeping).await? else { return self.sets.write(draft).await };
 
         // The version is kept before it is replaced, so the date of its replacement can only be estimated.
-        let keep =
-            |removed| Box::pin(self.write_kept(bucket, window, &null.version, Some(&null), Some(removed), since));
-        let expected = dated.unwrap_or_else(|| self.sets.clock.present());
+        let replacement = replica.and_then(stamp_of_write);
+        let by = replacement.as_ref().map_or(&self.origin, |stamp| &stamp.origin);
+        let keep = |millis| {
+            Box::pin(self.write_kept(bucket, window, &null.version, Some(&null), Removed { millis, by }, since))
+        };
+        let expected = match &replacement {
+            Some(stamp) => self.local_millis(stamp).await?,
+            None => self.sets.clock.history_millis(),
+        };
         keep(expected).await?;
         let written = self.sets.write(draft).await?;
 
         // If the estimate was too early, the key would seem absent in between. The write is committed, so it must not fail
         // because of this correction.
-        if let Some(order) = order(&written).filter(|order| order.hlc.millis() > expected.millis()) {
-            drop(keep(order.hlc).await);
+        if let Some(stamp) = stamp_of_write(&written.version)
+            && let Ok(actual) = self.local_millis(&stamp).await
+            && actual > expected
+        {
+            drop(keep(actual).await);
         }
         Ok(written)
     }
@@ -174,14 +199,14 @@ impl VersionWriter {
 
     /// Writes or renews the kept record of a version. The caller holds the key's lock.
     ///
-    /// `record` has the version's data, unless that never arrived. `removed` is the date of the removal, or `None` for now.
+    /// `record` has the version's data, unless that never arrived.
     async fn write_kept(
         &self,
         bucket: &Bucket,
         window: Option<RecoveryWindow>,
         version: &Version,
         record: Option<&Record>,
-        removed: Option<Hlc>,
+        removed: Removed<'_>,
         since: KeptSince,
     ) -> Result<(), Error> {
         debug_assert!(!bucket.id.is_shadow(), "a kept record is freed, and never kept again");
@@ -191,15 +216,17 @@ impl VersionWriter {
         self.buckets.note_shadow(&bucket.name, 0).await?;
 
         // A peer chooses the date of its delete, but no version is removed before its creation or in the future.
-        let now = self.sets.clock.present().millis();
-        let removed_millis = removed.map_or(now, |removed| removed.max(birth.order.hlc).millis().min(now));
+        let (live, wall_millis) = (Entry::live(version.clone(), record), self.sets.clock.history_millis());
+        let created_millis = live.stated_millis().min(live.written_at());
         let entry = Entry {
-            removed_millis: Some(removed_millis),
-            readable_until_millis: record.map(|_| now),
+            removed_millis: Some(removed.millis.max(created_millis).min(wall_millis)),
+            readable_until_millis: record.map(|_| wall_millis),
             has_data: record.is_some() || birth.size_bytes == 0,
-            ..Entry::live(version.clone(), record)
+            timing: Timing { removed_by: Some(removed.by.as_str().to_owned()), ..Timing::default() },
+            ..live
         };
 
+        let now = self.sets.clock.present().millis();
         let since_millis = match since {
             KeptSince::Now => now,
             KeptSince::Hidden(millis) | KeptSince::Limited(millis) => millis.min(now),

@@ -7,14 +7,14 @@ use crate::metadata::bucket::past::{EarlierTags, Entry};
 use crate::set::blob::BlobSet;
 use crate::{Bucket, Error};
 use storage_model::record::BucketId;
-use storage_model::version::{Hlc, Version};
+use storage_model::version::{Stamp, Version};
 
 /// The most tag sets that are kept for one version. The history says that earlier ones are unknown.
 const TAG_SETS_MAX: usize = 32;
 
 impl VersionWriter {
-    /// Keeps the tags of `held`, which are about to be replaced by those with the date `until`.
-    pub(crate) async fn keep_tags(&self, bucket: &Bucket, held: &Version, until: Hlc) -> Result<(), Error> {
+    /// Keeps the tags of `held`, which are about to be replaced by those with the stamp `next`.
+    pub(crate) async fn keep_tags(&self, bucket: &Bucket, held: &Version, next: &Stamp) -> Result<(), Error> {
         let Some(window) = self.buckets.recovery_window(&bucket.name).await? else { return Ok(()) };
         let Some(birth) = &held.birth else { return Ok(()) };
         if !held.is_live() {
@@ -26,7 +26,8 @@ impl VersionWriter {
 
         let live = Entry::live(held.clone(), None);
         let set = held.tags.as_ref().map(|tags| tags.set.clone()).unwrap_or_default();
-        let replaced = EarlierTags { since_millis: live.tagged_at(), until_millis: until.millis(), set };
+        let (since_millis, until_millis) = (live.retagged_at().unwrap_or(0), self.local_millis(next).await?);
+        let replaced = EarlierTags { since_millis, until_millis, replaced_by: next.hlc.bits(), set };
 
         // To a release that does not know these records, this one is a version that never existed.
         let version = Version { tags: None, access: None, ..live.version.clone() };
@@ -52,9 +53,15 @@ impl VersionWriter {
             }
 
             // The newest sets come first. The one that is replaced now stays, even if a peer dates that before the window.
-            let needed_from = window.start_millis(now).min(until.millis());
+            let needed_from = window.start_millis(now).min(until_millis);
+            let earlier = Kept::of(&record)?.entry;
             let all = &mut kept.entry.earlier_tags;
-            all.extend(Kept::of(&record)?.entry.earlier_tags);
+
+            // The record knows better than their stamp since when this site has had the tags.
+            if let Some(began) = held.tags.as_ref().and_then(|tags| earlier.tags_began_at(tags.stamp.hlc)) {
+                all[0].since_millis = began;
+            }
+            all.extend(earlier.earlier_tags);
             all.retain(|it| it.until_millis >= needed_from);
             all.truncate(TAG_SETS_MAX);
             return self.change_kept(&record, |id, stamp| kept.to_change(id, stamp)).await;

@@ -165,8 +165,11 @@ impl Authorizer {
             permit_both(request("s3:ListBucketVersions", resource), "s3:ListBucket", rules.terms(Some(&user), None)?)?;
         }
 
-        let past =
+        let mut past =
             Box::pin(self.objects.reader.past_bucket(&view.bucket, view.at_millis)).await.map_err(not_covered)?;
+        if !matches!(read, Read::Bucket) {
+            Box::pin(past.await_final(&self.objects.coordinator.site_roles)).await.map_err(not_covered)?;
+        }
         let mut viewed = Viewed { past, prefix: view.prefix.clone(), is_certain: true };
         let mut seen = Vec::new();
         if let (Read::Version { actions, needs_data }, Some(key)) = (read, &target.key) {

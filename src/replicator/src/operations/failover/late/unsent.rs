@@ -23,7 +23,7 @@ use record::{Announcing, Record, Start};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_model::version::{
-    AccessList, Birth, Hlc, MadeBy, Order, Origin, Stamp, Tags, Version, VersionId, VersionKind,
+    AccessList, Birth, Hlc, MadeBy, Order, Origin, Stamp, Succession, Tags, Version, VersionId, VersionKind,
 };
 use storage_object::copies::{References, ReplicaCopy};
 use storage_object::recovery_window::source_id;
@@ -231,7 +231,7 @@ impl Unsent {
         let hlc = cover_date(delete.hlc, &delete.site, &self.record.site);
         let version_id = VersionId::from_uuid(storage_drive::entropy::id_at(hlc.millis()));
         let order = Order { hlc, origin: Origin::new(&self.record.site), version_id };
-        let Some(cover) = cover_of(bucket, current, order) else { return Ok(()) };
+        let Some(mut cover) = cover_of(bucket, current, order) else { return Ok(()) };
         if !self.writes.has_any_after(self.store(), &self.record.site, bucket, delete).await? {
             return Ok(());
         }
@@ -252,6 +252,17 @@ impl Unsent {
             ..Incident::default()
         };
         self.add(incident).await?;
+
+        // This site's clients have read the original until now, and have never seen the delete.
+        let succession = Succession {
+            lost: [(delete.site.clone(), 0)].into(),
+            seen: current.birth.as_ref().map(|birth| birth.order.clone()),
+            seen_tags: current.tags.as_ref().map_or(Hlc::ZERO, |tags| tags.stamp.hlc),
+        };
+        if let Some(birth) = &mut cover.birth {
+            birth.set_visible_at(self.groups.clock.now_millis());
+            birth.set_succession(Some(&succession));
+        }
 
         // The cover is stored like a replica. It needs its own date, and no role, quota or deciding site may hold it up.
         let version = Box::new(cover.clone());

@@ -24,6 +24,7 @@ fn entry(text: &str) -> Entry {
         has_data: content != "lost",
         stored: Some(Stored::At(written)),
         earlier_tags: Vec::new(),
+        timing: Default::default(),
     }
 }
 

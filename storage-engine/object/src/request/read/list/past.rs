@@ -3,10 +3,9 @@
 //! It skips the key ranges in which an earlier listing has found nothing for that time, as the listing of a live bucket does.
 use super::{KEYS_AT_FIRST, KEYS_AT_ONCE, ListMarker, ListPage, ListQuery, ListWalk, deleted, is_slow_scan};
 use crate::Error;
-use crate::metadata::bucket::past::Entry;
 use crate::metadata::bucket::state::DAY_MILLIS;
 use crate::request::read::Reader;
-use crate::request::read::history::{entries_of, scan_together_except};
+use crate::request::read::history::scan_together_except;
 use crate::request::read::past::PastBucket;
 use crate::set::quiet::Sought;
 use crate::set::scan::ScannedKey;
@@ -34,8 +33,7 @@ impl Reader {
             if self.buckets.recovery_window(&bucket.name).await?.is_none() {
                 continue;
             }
-            let view =
-                PastBucket { bucket: bucket.clone(), at_millis, current: Some(bucket.clone()), reader: self.clone() };
+            let view = self.view_of(bucket.clone(), Some(bucket.clone()), at_millis).await?;
             let after = Some(ListMarker { key: key.clone(), version: None });
             view.walk(ListQuery { after, limit: 1, ..ListQuery::default() }, "", Duration::MAX).await?;
         }
@@ -162,8 +160,8 @@ impl PastBucket {
             let changes = records.iter().map(|record| record.changed_at().max(record.version.max_hlc()));
             let changed = changes.fold(unread, Hlc::max).millis();
 
-            let marker = entries_of(latest.cloned().into_iter().collect())?;
-            let since = marker.iter().map(Entry::added_at).fold(changed, u64::max);
+            let marker = self.reading().entries(latest.cloned().into_iter().collect())?;
+            let since = marker.iter().map(|it| it.entry.added_at()).fold(changed, u64::max);
             if since <= at {
                 return Ok(since..u64::MAX);
             }
@@ -172,7 +170,8 @@ impl PastBucket {
         // A key that was written later is absent until its first version.
         let may_be_later = records.iter().all(|record| date(record).is_some_and(|date| date.millis() > at));
         if may_be_later && !scanned.has_more {
-            let first = entries_of(records.clone())?.iter().map(Entry::added_at).min().unwrap_or(u64::MAX);
+            let entries = self.reading().entries(records.clone())?;
+            let first = entries.iter().map(|it| it.entry.added_at()).min().unwrap_or(u64::MAX);
             if first > at {
                 return Ok(0..first);
             }
@@ -214,17 +213,16 @@ impl PastBucket {
             below = self.version(key, id).await?.and_then(|it| order(&it.record).cloned());
         }
 
-        let mut from = below.as_ref().map_or(self.end(), |order| order.hlc);
-        loop {
-            let (page, rest) = self.page_of_key(key, from, walk.entries_left() + 1).await?;
+        let mut cursor = self.cursor(below.as_ref().map_or(self.end(), |order| order.hlc));
+        while let Some(page) = self.page_of_key(key, &mut cursor, walk.entries_left() + 1).await? {
             let records = page.into_iter().map(|it| it.record);
             let older = records.filter(|record| below.is_none() || order(record) < below.as_ref());
             walk.add_records(key, older.collect(), latest);
-            match rest {
-                Some(rest) if !walk.more => from = rest,
-                _ => return Ok(true),
+            if walk.more {
+                break;
             }
         }
+        Ok(true)
     }
 }
 
