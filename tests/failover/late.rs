@@ -4,6 +4,7 @@ use crate::harness::mesh::Sites;
 use crate::harness::{Layout, Site, socket};
 use crate::{harness, wait};
 use anyhow::Result;
+use aws_sdk_s3::Client;
 use aws_sdk_s3::types::{BucketVersioningStatus, ObjectLockLegalHoldStatus, VersioningConfiguration};
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
@@ -15,7 +16,11 @@ async fn write(site: &Site, key: &str, text: &str) {
 
 /// Returns the current objects as `KEY=TEXT`, separated by spaces.
 async fn contents(site: &Site) -> Result<String> {
-    let (client, mut found) = (once(site), Vec::new());
+    read_all(&once(site)).await
+}
+
+async fn read_all(client: &Client) -> Result<String> {
+    let mut found = Vec::new();
     let page = client.list_objects_v2().bucket(BUCKET).send().await?;
     for key in page.contents().iter().filter_map(|it| it.key()) {
         let body = client.get_object().bucket(BUCKET).key(key).send().await?.body.collect().await?;
@@ -31,6 +36,22 @@ async fn until_contents(site: &Site, expected: &str) {
         Ok(())
     })
     .await;
+}
+
+/// Returns a time that shares its millisecond with no request.
+async fn moment() -> String {
+    tokio::time::sleep(Duration::from_millis(2)).await;
+    let now = format!("{:.3}", jiff::Timestamp::now());
+    tokio::time::sleep(Duration::from_millis(2)).await;
+    now
+}
+
+/// Returns the objects of a view as [`contents`] does. The site may refuse at first, but its first answer counts.
+async fn contents_at(site: &Site, time: &str) -> String {
+    let added = site.until_succeeds(&format!("key add --bucket {BUCKET} --at {time} -o json")).await;
+    let key: Json = serde_json::from_str(added.lines().find(|line| line.starts_with('{')).expect(&added)).unwrap();
+    let view = site.client(key["access_key"].as_str().unwrap(), key["secret_key"].as_str().unwrap());
+    wait::eventually(async || read_all(&view).await).await
 }
 
 async fn until_pending(site: &Site, keys: u64) {
@@ -99,11 +120,15 @@ async fn late_writes_become_current_at_no_site_until_they_are_accepted() {
     }
     let held = fra.s3.put_object().bucket(BUCKET).key("held");
     held.object_lock_legal_hold_status(ObjectLockLegalHoldStatus::On).send().await.unwrap();
+    let before_loss = moment().await;
     ams.run("failover force --lost fra", 0).await;
+    let after_failover = moment().await;
     write(ams, "edited", "new").await;
     write(fra, "edited", "late").await;
     let expected = "deleted=old edited=new purged=purged relayed=old";
     until_contents(waw, expected).await;
+    let in_outage = moment().await;
+    assert_eq!(contents_at(ams, &in_outage).await, expected);
     assert!(ams.run("failover late-writes --accept orders", 64).await.contains("has not delivered"));
 
     sites.heal();
@@ -141,6 +166,17 @@ async fn late_writes_become_current_at_no_site_until_they_are_accepted() {
     for site in [fra, ams, waw] {
         until_contents(site, "edited=late held= relayed=old undeleted=old").await;
         until_pending(site, 0).await;
+    }
+
+    // At every site, the past is what the site that was active then has served.
+    for site in [fra, ams, waw] {
+        for (time, served) in [
+            (&before_loss, "edited=old held= relayed=old undeleted=old"),
+            (&after_failover, "deleted=old edited=old purged=purged relayed=old"),
+            (&in_outage, expected),
+        ] {
+            assert_eq!(contents_at(site, time).await, served, "at {} as of {time}", site.name);
+        }
     }
 }
 
@@ -396,6 +432,7 @@ async fn unsent_deletes_wait_for_a_decision_if_the_clients_have_moved_without_a_
     let [fra, ams] = sites.first();
     crash_with_unsent_deletes(&sites).await;
     write(ams, "manifest", "new").await;
+    let in_outage = moment().await;
 
     sites.heal();
     fra.start().await;
@@ -413,6 +450,7 @@ async fn unsent_deletes_wait_for_a_decision_if_the_clients_have_moved_without_a_
     ams.run("failover late-writes --dismiss orders --yes", 0).await;
     for site in [fra, ams] {
         until_contents(site, "manifest=new purged=purged rewritten=new").await;
+        assert_eq!(contents_at(site, &in_outage).await, "deleted=old manifest=new purged=purged rewritten=new");
         wait::eventually(async || {
             let groups: Vec<Json> = socket::get(&site.socket(), "/failover").await?;
             anyhow::ensure!(groups.is_empty(), "{} still reports {groups:?}", site.name);

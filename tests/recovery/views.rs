@@ -371,17 +371,16 @@ async fn a_view_says_what_it_lacks_and_the_status_how_far_the_history_reaches() 
     sites.isolate(fra);
     let id = put(fra, "unsent", "unsent").await;
     let then = moment().await;
-    let said = ams.run(&format!("key add --bucket data --at {then}"), 0).await;
-    assert_contains(&said, &["WARNING  writes of fra", "may not have arrived"]);
+    let view = client(ams, &key(ams, &format!("key add --bucket data --at {then}")).await).await;
+    let get = async || refusal(view.get_object().bucket(BUCKET).key("unsent").send().await);
+    assert_contains(&get().await, &["ServiceUnavailable", "does not know the state at"]);
     delete(fra, "unsent", id).await;
     fra.run("bucket free data --yes", 0).await;
     sites.heal();
-    let view = client(ams, &key(ams, &format!("key add --bucket data --at {then}")).await).await;
-    let get = async || refusal(view.get_object().bucket(BUCKET).key("unsent").send().await);
     wait::until("the view has the version without its data", async || get().await.contains("InvalidObjectState")).await;
 
     // The store creates the key without its replicator.
     fra.processes[0].kill().await;
     let said = run_as(fra, &[fra.access_key.clone(), fra.secret_key.clone()], "key add --bucket data --at 0s").await;
-    assert_contains(&said, &["WARNING  cannot tell whether", "DONE  created a read-only key"]);
+    assert_contains(&said, &["DONE  created a read-only key"]);
 }
