@@ -71,7 +71,7 @@ fn a_site_without_the_role_is_not_waited_for_even_after_a_restart() {
     let mut mesh = Mesh::naming("");
     mesh.claim(0);
     mesh.settle(&[0, 1]);
-    assert_eq!(mesh.deciders(), [""; 0], "silence is no answer");
+    assert_eq!(mesh.deciders(), [""; 0], "a site that has not answered is still waited for");
 
     mesh.tell(2, 0, None);
     assert_eq!(mesh.deciders(), ["fra"]);
