@@ -183,3 +183,27 @@ async fn a_store_that_has_lost_its_disks_gets_its_buckets_and_objects_back() {
         fra.until_reads("photos", key, Some(key)).await;
     }
 }
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
+async fn conditional_writes_work_beside_an_external_store_and_are_reported_as_not_exclusive() {
+    let minio = Minio::start().await.expect("MinIO is installed");
+    let pair = Pair::start(&minio.endpoint, "").await;
+    let Pair { fra, ams } = &pair;
+    share(&pair, ["", ""]).await;
+    ams.create_bucket("locks").await;
+    fra.until_bucket("locks", true).await;
+    ams.until_status("the bucket has a link", |report| !report.links.is_empty()).await;
+
+    let create = || ams.s3.put_object().bucket("locks").key("lock").if_none_match("*").body(b"ams".to_vec().into());
+    create().send().await.expect("the lock is free");
+    let refused = create().send().await.expect_err("the lock is taken");
+    assert_eq!(refused.raw_response().map(|it| it.status().as_u16()), Some(412));
+    fra.until_reads("locks", "lock", Some("ams")).await;
+
+    ams.until_status("the writes at fra are not excluded", |report| {
+        let mut states = report.guarantees.iter().filter_map(|it| it.conditional_writes.as_ref());
+        states.any(|state| state.works == Some(true) && state.reason == "NotExclusive")
+    })
+    .await;
+}
