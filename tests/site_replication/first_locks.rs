@@ -1,6 +1,8 @@
 //! Tests the first conditional writes of a shared bucket.
-use crate::harness::Site;
 use crate::harness::mesh::Sites;
+use crate::harness::{Site, http};
+use aws_sdk_s3::config::timeout::TimeoutConfig;
+use aws_sdk_s3::error::ProvideErrorMetadata;
 use serde_json::json;
 
 const BUCKET: &str = "locks";
@@ -24,6 +26,38 @@ async fn a_bucket_that_both_sites_have_just_created_grants_a_lock_once() {
         let holders = tokio::join!(create_and_lock(fra), create_and_lock(ams));
         assert!(holders.0 != holders.1, "{bucket}: {holders:?}");
     }
+}
+
+/// Checks that a site answers a request for the lock with 503, and returns the message.
+async fn refusal(site: &Site) -> String {
+    let once = http::without_retries(&site.s3, TimeoutConfig::builder());
+    let request = once.put_object().bucket(BUCKET).key("lock").if_none_match("*");
+    let error = request.send().await.expect_err("the other site may grant the lock");
+    assert_eq!(error.raw_response().map(|it| it.status().as_u16()), Some(503), "{error:?}");
+    error.message().unwrap_or_default().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_bucket_that_was_created_during_a_partition_grants_a_lock_only_after_the_printed_command() {
+    let sites = Sites::replicated(2).await;
+    let [fra, ams] = sites.first();
+    sites.partition(fra, ams);
+    for site in [fra, ams] {
+        site.create_bucket(BUCKET).await;
+    }
+    let command = "failover take-over ams --force";
+    let (message, _) = tokio::join!(refusal(fra), refusal(ams));
+    assert!(message.contains(&format!("`isthmus {command}`")), "{message}");
+
+    fra.until_prints("status", &["has not answered about the bucket", command]).await;
+    fra.run(command, 0).await;
+    assert_eq!([takes_lock(fra, BUCKET).await, takes_lock(fra, BUCKET).await], [true, false]);
+    refusal(ams).await;
+
+    sites.heal();
+    ams.until_has(BUCKET, "lock").await;
+    assert!(!takes_lock(ams, BUCKET).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

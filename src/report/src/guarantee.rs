@@ -105,6 +105,18 @@ impl OptionState {
         Self::new(false, "DecidingSiteUnreachable", message)
     }
 
+    /// The state of conditional writes in a shared bucket about which `peer` has not answered. A peer that is connected cannot
+    /// be given up.
+    pub fn unanswered(peer: &str, is_connected: bool) -> Self {
+        let remedy = if is_connected {
+            format!("resume or repair site replication with {peer}")
+        } else {
+            format!("if it is lost, run: {}", takeover_from(peer))
+        };
+        let message = format!("conditional writes get 503: site {peer} has not answered about the bucket; {remedy}");
+        Self::new(false, "WaitingForSites", message)
+    }
+
     /// Describes the deciding site of a prefix.
     pub fn of_role(role: &RoleStatus) -> Self {
         let failing = |reason, why: String| Self::new(false, reason, format!("conditional writes get 503: {why}"));

@@ -429,6 +429,11 @@ impl Member {
         windows
     }
 
+    /// Whether the template lets this site decide its conditional writes by itself.
+    pub fn decides_locally(&self) -> bool {
+        self.group.rule.decides_locally
+    }
+
     /// Whether the peer may send any bucket here.
     pub fn receives_any(&self) -> bool {
         self.receives || !self.classes.is_empty()

@@ -15,6 +15,10 @@ pub enum Request {
     Receipt(Box<Receipt>),
     /// Asks which prefixes have a saved role. The store waits up to `wait_millis` while their number is `known`.
     Claims { known: usize, wait_millis: u64 },
+    /// Replaces the peers that must answer about a shared bucket before it takes conditional writes.
+    AwaitPeers { peers: AwaitedPeers },
+    /// Asks which buckets have refused a conditional write for lack of such an answer, and still lack it.
+    WaitingBuckets,
     /// Asks what this site knows about the deciding site of a prefix.
     View { bucket: String, prefix: String },
     /// Passes on what `site` knows about the deciding site of a prefix, and asks what this site knows afterwards.
@@ -49,6 +53,8 @@ pub enum Reply {
     Status(Status),
     /// The bucket and the prefix of each saved role.
     Claims(BTreeSet<(String, String)>),
+    /// The name of each bucket, and of the Peer that it waits for.
+    WaitingBuckets(BTreeSet<(String, String)>),
     View(Option<RoleView>),
     Moved(RoleTerm),
     IsDeposed(bool),
@@ -56,6 +62,24 @@ pub enum Reply {
     Unacknowledged(BTreeSet<String>),
     Proposal(Box<Proposal>),
     Outcome(Outcome),
+}
+
+/// The awaited peers, by the names of their Peer resources.
+pub type AwaitedPeers = BTreeMap<String, AwaitedPeer>;
+
+/// A peer with which a SiteReplication shares buckets in both directions, and what it has answered about them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AwaitedPeer {
+    /// The patterns of the buckets that this site selects.
+    pub include: Vec<String>,
+    pub exclude: Vec<String>,
+    /// Whether the peer agrees to both directions. Without a value, its earlier answer stays.
+    pub is_two_way: Option<bool>,
+    /// The buckets that get no rule to the peer, for example because it does not select them or has a conflict.
+    pub declined: BTreeSet<String>,
+    /// Whether `declined` comes from the peer's whole list of buckets. Otherwise the earlier ones stay declined too.
+    pub has_listed: bool,
 }
 
 /// A point in a store's history. Once a link has passed it, its destination has every change that was committed earlier.

@@ -3,13 +3,15 @@
 //!
 //! `heartbeat` tells the store how far the links are, `gossip` exchanges the sites' views on the deciding site, `forward`
 //! carries conditional writes there, and `command` moves the role. They run only for the rules that have an option, and for
-//! the prefixes in `claims`. `absent` knows which peers need not be waited for.
+//! the prefixes in `claims`. `absent` knows which peers need not be waited for, and `new_buckets` which ones must answer about a
+//! shared bucket first.
 mod absent;
 mod claims;
 mod command;
 mod forward;
 mod gossip;
 mod heartbeat;
+mod new_buckets;
 
 use crate::monitoring::elsewhere::Elsewhere;
 use crate::monitoring::link_status::LinkStatus;
@@ -18,6 +20,7 @@ use crate::outbound::links::Links;
 use crate::outbound::refill::Refill;
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::push::link_name;
+use crate::sharing::members::Members;
 use isthmus_backend::Store;
 use isthmus_journal::Journal;
 use isthmus_peer::client::Connection;
@@ -74,6 +77,7 @@ pub(crate) struct Coordination {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     links: Arc<Links>,
+    members: Arc<Members>,
     refill: Arc<Refill>,
     elsewhere: Arc<Elsewhere>,
     connections: Arc<Connections>,
@@ -86,6 +90,8 @@ pub(crate) struct Coordination {
     may_have_claims: watch::Sender<bool>,
     /// The options that rules ask for, but that are not in effect.
     unmet: Mutex<Vec<Requested>>,
+    /// The buckets that refuse conditional writes until a member has answered, each with the name of that Peer.
+    waiting_buckets: Mutex<BTreeSet<(String, String)>>,
     known: Mutex<Known>,
     /// When the last exchange of views that each link's peer answered began. The peer has heard from this site since then.
     answered: Mutex<BTreeMap<LinkName, Instant>>,
@@ -99,13 +105,14 @@ impl Coordination {
         connections: Arc<Connections>,
         journal: Arc<dyn Journal>,
     ) -> Self {
-        let LinkStatus { site, store, clock, links, .. } = status.clone();
+        let LinkStatus { site, store, clock, links, members, .. } = status.clone();
         let (given_up, option_links, claims, may_have_claims, unmet, known, answered) = Default::default();
         Coordination {
             site,
             store,
             clock,
             links,
+            members,
             refill,
             elsewhere,
             connections,
@@ -115,6 +122,7 @@ impl Coordination {
             claims,
             may_have_claims,
             unmet,
+            waiting_buckets: Mutex::default(),
             known,
             answered,
         }
@@ -140,7 +148,7 @@ impl Coordination {
             self.links_where(|_| true).await;
             tokio::join!(self.send_heartbeats(), self.gossip(), self.forward_writes());
         };
-        tokio::join!(self.follow_claims(), self.follow_returns(), carry_messages);
+        tokio::join!(self.follow_claims(), self.follow_returns(), self.follow_members(), carry_messages);
     }
 
     /// Returns the links with options, as soon as one of them is `wanted`.
@@ -195,7 +203,8 @@ impl Coordination {
                 report.synchronous = Some(OptionState::not_in_effect(without_peers(settings.continues)));
             }
         }
-        reports.into_values().filter(|report| report.options().next().is_some()).collect()
+        let with_options = reports.into_values().filter(|report| report.options().next().is_some());
+        with_options.chain(self.waiting_reports()).collect()
     }
 
     /// Describes a role. The store learns of a lost connection only from seconds of silence, but writes fail at once.

@@ -144,7 +144,7 @@ pub struct Members {
     pub(crate) store_error: Mutex<Option<String>>,
     /// The reads of the store's list, each with the update of the derived rules.
     pub(crate) listings: Passes,
-    /// Notified when a peer may have confirmed a setting.
+    /// Notified when a peer may have confirmed a setting, or has otherwise answered.
     pub(crate) progress: watch::Sender<()>,
     /// What keeps the group from being complete. `setup/site_replication/introductions.rs` publishes it.
     pub group_conditions: watch::Sender<Vec<Condition>>,

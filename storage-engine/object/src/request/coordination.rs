@@ -8,7 +8,7 @@
 //! - `synchronous` holds back a response until enough destinations have the write.
 //! - `role` is the pure protocol that chooses the deciding site, `roles` saves its state, and `claims` lists the saved roles.
 //! - `forward` routes a conditional write to that site through `queue`, and `decide` commits it there.
-//! - `new_buckets` holds a conditional write until its shared bucket has rules.
+//! - `new_buckets` refuses a conditional write until the peers have answered about its shared bucket.
 //!
 //! docs/design/conditional-writes.md explains why the protocol is safe.
 mod claims;
@@ -25,8 +25,8 @@ mod synchronous;
 
 pub(crate) use policy::{Change, Policy};
 pub use storage_protocol::coordination::{
-    Barrier, LinkState, Outcome, Proposal, Receipt, Reply, Request, RoleStatus, RoleTerm, RoleView, Status,
-    SynchronousStatus, WritePreconditions,
+    AwaitedPeer, AwaitedPeers, Barrier, LinkState, Outcome, Proposal, Receipt, Reply, Request, RoleStatus, RoleTerm,
+    RoleView, Status, SynchronousStatus, WritePreconditions,
 };
 pub(crate) use synchronous::{Admitted, Expected};
 
@@ -69,7 +69,7 @@ pub struct Coordinator {
     roles: roles::Roles,
     claims: claims::Claims,
     queue: queue::Queue,
-    shared_names: new_buckets::SharedNames,
+    new_buckets: new_buckets::NewBuckets,
     pub site_roles: FailoverRoles,
 }
 
@@ -77,7 +77,7 @@ impl Coordinator {
     pub(crate) fn new(replicas: Arc<Replicas>, feed: Arc<Feed>) -> Self {
         let Replicas { sets, system, buckets, .. } = &*replicas;
         let (sets, system, buckets) = (sets.clone(), system.clone(), buckets.clone());
-        let (links, waiters, roles, claims, queue, shared_names) = Default::default();
+        let (links, waiters, roles, claims, queue, new_buckets) = Default::default();
         let site_roles = FailoverRoles::new(sets.clone(), system.clone(), feed.clone(), buckets.clone());
         Coordinator {
             site_roles,
@@ -91,7 +91,7 @@ impl Coordinator {
             roles,
             claims,
             queue,
-            shared_names,
+            new_buckets,
         }
     }
 
@@ -119,6 +119,11 @@ impl Coordinator {
             Request::Claims { known, wait_millis } => {
                 Reply::Claims(self.await_claims(known, Duration::from_millis(wait_millis).min(POLL_MAX)).await?)
             }
+            Request::AwaitPeers { peers } => {
+                Box::pin(self.await_peers(peers)).await?;
+                Reply::Done
+            }
+            Request::WaitingBuckets => Reply::WaitingBuckets(Box::pin(self.waiting_buckets()).await?),
             Request::View { bucket, prefix } => Reply::View(self.role_view(&bucket, &prefix).await?),
             Request::Hear { bucket, prefix, site, view, is_complete } => {
                 Reply::View(self.hear(&bucket, &prefix, &site, view, is_complete).await?)
@@ -161,8 +166,7 @@ impl Coordinator {
 
     /// Returns what a conditional write of `key` needs to find its deciding site, or `None` if no other site writes the key.
     pub(crate) async fn conditional_scope(&self, bucket: &Bucket, key: &str) -> Result<Option<(Policy, Scope)>, Error> {
-        self.await_rules(bucket).await?;
-        let Some(policy) = self.conditional_policy(&bucket.name).await? else { return Ok(None) };
+        let Some(policy) = self.settled_policy(bucket).await? else { return Ok(None) };
 
         // A null version cannot be forwarded. That is an error only where a rule has asked for a deciding site.
         let is_versioned = bucket.versioning == Versioning::Enabled;

@@ -66,6 +66,14 @@ impl BucketSharing {
             return Ok(response);
         }
 
+        // A replicator of release 0.4.0 would never end the waits that a later one has saved.
+        if matches!(
+            request,
+            Request::Configure { .. } | Request::ConfigureRecovery { .. } | Request::ConfigureWindows { .. }
+        ) {
+            Box::pin(self.rounds.handler.objects.coordinator.await_peers(BTreeMap::new())).await?;
+        }
+
         match request {
             Request::SetHistory { bucket, days } => expiry::set_history(&self.rounds.handler, &bucket, days).await,
             Request::ClearLengths { bucket } => {
@@ -85,7 +93,6 @@ impl BucketSharing {
             Request::ConfigureRecovery { peers, windows } => self.run(Input::Scopes(peers, windows.into(), None)).await,
             Request::ConfigureWindows { peers, windows } => self.run(Input::Scopes(peers, windows, None)).await,
             Request::ConfigureDefaults { peers, windows, flows } => {
-                self.rounds.handler.objects.coordinator.expect_rules(&peers);
                 self.run(Input::Scopes(peers, windows, Some(flows))).await
             }
             Request::Offer { bucket, terms, unless } => offers::offer(&self.rounds, &bucket, &terms, unless).await,

@@ -35,7 +35,7 @@ impl Coordination {
         };
 
         self.journal.set_verb_state(&subject(&site), Some("{}")).await?;
-        self.given_up.send_if_modified(|all| all.insert(site));
+        self.given_up.send_modify(|all| all.extend([site]));
         Ok(true)
     }
 

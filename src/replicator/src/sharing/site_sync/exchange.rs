@@ -148,6 +148,7 @@ impl Exchange {
             Contact { state, message: Some(why), there, ..last }
         });
         self.members.with(peer, |_, known| known.contact = contact);
+        self.members.progress.send_replace(());
         has_answered
     }
 

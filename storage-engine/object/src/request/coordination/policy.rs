@@ -90,6 +90,11 @@ impl Policy {
         Policy { bucket: bucket.into(), destinations, excused: BTreeSet::new() }
     }
 
+    /// Whether a rule sends the bucket to the Peer with this name. A destination is named `RULE/PEER`.
+    pub(super) fn has_rule_to(&self, peer: &str) -> bool {
+        self.destinations.iter().any(|it| it.name.strip_suffix(peer).is_some_and(|rule| rule.ends_with('/')))
+    }
+
     fn with_options(&self) -> impl Iterator<Item = (&Destination, &Guarantees)> {
         self.destinations.iter().filter_map(|it| Some((it, it.guarantees.as_ref()?)))
     }
