@@ -62,10 +62,12 @@ impl SharedExpiry {
     /// Whether the present rules expire the object, with the tags that it has where it is served.
     fn is_due(&self, dispute: &Dispute<'_>, object: &Current) -> bool {
         let order = &object.order;
-        let size_bytes = dispute.record(object).and_then(|it| it.birth.as_ref()).map_or(0, |birth| birth.size_bytes);
+        let record = dispute.record(object);
+        let size_bytes = record.and_then(|it| it.birth.as_ref()).map_or(0, |birth| birth.size_bytes);
+        let own_tags = record.and_then(|it| it.tags.as_ref());
         let version = Version {
             birth: Some(Birth { size_bytes, ..Birth::blank(order.clone(), VersionKind::Object) }),
-            tags: Some(Tags::new(Stamp::new(order.hlc, order.origin.clone()), object.tags.clone())),
+            tags: Some(Tags::replacing(own_tags, Stamp::new(order.hlc, order.origin.clone()), object.tags.clone())),
             ..Version::blank(dispute.key, order.version_id)
         };
         self.rules.expiry(&version).is_some_and(|(at, _)| at.millis() <= self.now_millis)

@@ -132,7 +132,8 @@ impl DeleteCounter {
         let made = version.purged().map(|purge| purge.hlc).or(birth.map(|birth| birth.order.hlc));
         let made_at = made.map_or(0, |hlc| hlc.millis());
         let hides_nothing = birth.is_some_and(|birth| birth.hides_nothing());
-        if !is_delete(version) || hides_nothing || made_at <= after {
+        let is_of_restore = version.purged().is_some_and(|purge| purge.is_of_restore());
+        if !is_delete(version) || hides_nothing || is_of_restore || made_at <= after {
             return;
         }
 

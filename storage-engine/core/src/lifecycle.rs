@@ -94,11 +94,17 @@ pub struct Noncurrent {
     pub kept: u32,
 }
 
+/// Returns from when the days of a rule count for a version: from `millis`, unless a restore has brought the version back since.
+fn age_start(version: &Version, millis: u64) -> u64 {
+    millis.max(version.restored_millis().unwrap_or(0))
+}
+
 impl Lifecycle {
     /// Returns when this version expires if it stays current, and the index of the rule. Returns `None` if it never expires.
     pub fn expiry(&self, version: &Version) -> Option<(Hlc, usize)> {
         let born = version.birth.as_ref().filter(|birth| birth.kind == VersionKind::Object)?.order.hlc.millis();
-        self.earliest(|rule| Some(rule.expires.filter(|_| rule.covers.has(version))?.of(born)))
+        let since = age_start(version, born);
+        self.earliest(|rule| Some(rule.expires.filter(|_| rule.covers.has(version))?.of(since)))
     }
 
     /// Returns the storage classes that the rules transition objects to.

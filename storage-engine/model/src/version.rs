@@ -11,6 +11,7 @@ pub mod guard;
 pub mod merge;
 pub mod null;
 pub mod order;
+mod restored;
 #[cfg(test)]
 pub(crate) mod tests;
 mod visibility;
@@ -126,7 +127,7 @@ const RESTORED_FROM: u32 = 17;
 /// The optional field of a [`Birth`] that marks a version which only hides a lost site's late write. Earlier releases
 /// pass it on too.
 const IS_COVER: u32 = 20;
-// Fields 21 and 22 say from when clients could see the version. See `visibility.rs`.
+// Fields 21 and 22 are in `version/visibility.rs`, and fields 23 and 24 in `version/restored.rs`.
 
 impl Birth {
     /// Records that the version was created by a request with a precondition, such as `If-None-Match`.

@@ -23,6 +23,22 @@ impl Rig {
         self.history(VERSIONED, 1_000).await.iter().filter(|it| it.version.key == "k").find_map(|it| it.at(time))
     }
 
+    /// Restores the key `k` over its latest version.
+    async fn restore(&self, source: RestoreSource) -> Restored {
+        let latest = self.list(VERSIONED, true, 1_000).await.into_iter().next();
+        let expected = latest.and_then(|it| it.birth).map(|birth| birth.order);
+        let restore =
+            Restore { bucket: VERSIONED.into(), key: "k".into(), expected, source, tags: None, is_cover: false };
+        Box::pin(self.objects.copies.restore_version(restore, None)).await.unwrap()
+    }
+
+    /// Returns the value and the date of each listed version.
+    async fn listed(&self) -> Vec<(Option<u64>, u64)> {
+        let query = ListQuery { versions: true, limit: 1_000, ..ListQuery::default() };
+        let page = Box::pin(self.objects.reader.list(VERSIONED, query)).await.unwrap();
+        page.entries.iter().map(|it| (value_of(&it.version), it.modified_millis)).collect()
+    }
+
     async fn changes_since(&self, since_millis: u64) -> Vec<(String, Revival, bool)> {
         let incarnation = ask!(self, Incarnations { bucket: VERSIONED.into() }).remove(0).id;
         let changes = ask!(self, SettingChanges { bucket: VERSIONED.into(), incarnation, since_millis });
@@ -88,6 +104,75 @@ fn a_peers_fast_clock_moves_neither_its_own_changes_nor_those_of_this_site() {
                 assert_eq!(found, expected, "{key} at {time}");
             }
         }
+    });
+}
+
+#[test]
+fn an_expired_object_comes_back_under_its_id_for_a_new_period_and_the_past_stays() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        let original = rig.put(VERSIONED, "k", 1).await;
+        let before = rig.listed().await;
+        rig.pass_days(60).await;
+        let without_rule = rig.moment().await;
+        rig.set_rules(
+            VERSIONED,
+            "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>7</Days></Expiration></Rule>",
+        )
+        .await;
+        let expired = rig.moment().await;
+        let marker = rig.listed().await[0];
+        assert!(marker.0.is_none() && marker.1 > without_rule, "the marker shows when it was applied: {marker:?}");
+
+        assert_eq!(rig.restore(RestoreSource::Hidden { id: original.id }).await, Restored::Written);
+        let past = rig.objects.reader.past_bucket(VERSIONED, expired).await.unwrap();
+        let query = ListQuery { versions: true, limit: 1_000, ..ListQuery::default() };
+        let page = Box::pin(past.list(query, "", Duration::MAX)).await.unwrap();
+        assert_eq!((value_of(&page.entries[0].version), page.entries[0].modified_millis), marker);
+
+        // A client's new tags do not bring the old age back.
+        let tags = BTreeMap::from([("state".to_owned(), "checked".to_owned())]);
+        Box::pin(rig.objects.operations.set_tags(VERSIONED, "k", None, tags, None)).await.unwrap();
+        rig.pass_days(6).await;
+        assert_eq!(rig.listed().await, before);
+        assert_eq!(rig.read(VERSIONED, "k", None).await.unwrap().0.id, original.id);
+        rig.pass_days(3).await;
+        assert_eq!(rig.get(VERSIONED, "k", None).await.unwrap(), None);
+    });
+}
+
+#[test]
+fn an_earlier_version_returns_to_its_place_for_a_new_period_and_never_becomes_current() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        let mut versions = Vec::new();
+        for value in [1, 2, 3] {
+            versions.push(rig.put(VERSIONED, "k", value).await);
+            rig.pass_days(3).await;
+        }
+        let before = rig.listed().await;
+        for version in &versions[1..] {
+            rig.purge(VERSIONED, version).await;
+        }
+
+        let earlier = || RestoreSource::Earlier { id: versions[1].id };
+        assert_eq!(rig.restore(earlier()).await, Restored::Changed);
+        assert_eq!(rig.restore(RestoreSource::Hidden { id: versions[2].id }).await, Restored::SourceGone);
+        assert_eq!(rig.listed().await, before[2..]);
+
+        let current = RestoreSource::Stored { bucket: VERSIONED.into(), id: versions[2].id };
+        assert_eq!([rig.restore(current).await, rig.restore(earlier()).await], [Restored::Written; 2]);
+        assert_eq!(rig.listed().await, before);
+
+        // The oldest version has been noncurrent for longer than the rule allows.
+        rig.purge(VERSIONED, &versions[0]).await;
+        assert_eq!(rig.restore(RestoreSource::Earlier { id: versions[0].id }).await, Restored::Written);
+        let expiry = "<NoncurrentVersionExpiration><NoncurrentDays>2</NoncurrentDays></NoncurrentVersionExpiration>";
+        rig.set_rules(VERSIONED, &format!("<Rule><Status>Enabled</Status><Filter/>{expiry}</Rule>")).await;
+        rig.pass_days(1).await;
+        assert_eq!(rig.listed().await, before);
+        rig.pass_days(3).await;
+        assert_eq!(rig.listed().await, before[..1]);
     });
 }
 

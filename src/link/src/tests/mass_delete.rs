@@ -126,7 +126,15 @@ fn deletes_that_are_few_slow_old_repeated_or_without_effect_are_no_mass_delete()
         change
     }));
 
-    assert_eq!([few, slow, old, repeated, without_effect].map(|driven| driven.counts()), [0; 5]);
+    let mut undone = Driven::new(POLICY);
+    undone.read((100..=199).map(delete).map(|mut change| {
+        let marker = Arc::make_mut(&mut change.version);
+        let order = marker.birth.as_ref().unwrap().order.clone();
+        marker.purges = Stamp::new(order.hlc.next(), order.origin).removing(marker).restoring().into();
+        change
+    }));
+
+    assert_eq!([few, slow, old, repeated, without_effect, undone].map(|driven| driven.counts()), [0; 6]);
 }
 
 #[test]

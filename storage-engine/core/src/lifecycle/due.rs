@@ -3,8 +3,8 @@
 //! The actions and their dates depend only on the rules and the versions, so sites with the same rules and versions write the
 //! same records. A store may add a delete marker long after its date, for example under a new rule. Clients could read the
 //! object until then, so the actions on the hidden version wait until their days have also passed since that moment.
-use super::{Lifecycle, Noncurrent};
-use storage_model::version::{Hlc, Order, Version, VersionKind};
+use super::{Lifecycle, Noncurrent, age_start};
+use storage_model::version::{Hlc, Order, Tags, Version, VersionKind};
 
 const DAY_MILLIS: u64 = 86_400_000;
 
@@ -102,10 +102,14 @@ impl<'r> History<'r> {
         let birth = version.birth.as_ref().filter(|birth| birth.size_bytes > 0 && version.is_live())?;
         let times = self.rules.rules.iter().enumerate().filter_map(|(number, rule)| {
             let (millis, class) = match self.successor {
-                None => rule.transition.as_ref().map(|(when, class)| (when.of(birth.order.hlc.millis()), class))?,
+                None => {
+                    let (when, class) = rule.transition.as_ref()?;
+                    (when.of(age_start(version, birth.order.hlc.millis())), class)
+                }
                 Some(newer_at) => {
                     let (when, class) = rule.noncurrent_transition.as_ref()?;
-                    self.exceeds(*when).then(|| (midnight_after(newer_at.millis(), when.days), class))?
+                    self.exceeds(*when)
+                        .then(|| (midnight_after(age_start(version, newer_at.millis()), when.days), class))?
                 }
             };
             let applies = rule.covers.has(version) && rule.is_large_enough(birth.size_bytes, class);
@@ -171,7 +175,10 @@ impl<'r> History<'r> {
     fn expire(&self, version: &Version) -> Option<Due> {
         let order = &version.birth.as_ref()?.order;
         // A delete marker that was removed for having no older version also hid this one, which had not been replicated yet.
-        let hidden = self.removed.iter().filter(|marker| marker.had_nothing_below && marker.order > *order);
+        // A later restore of this version has undone that delete.
+        let renewed_at = version.tags.as_ref().and_then(Tags::renewed_at);
+        let still_hides = |marker: &RemovedMarker| marker.order > *order && Some(marker.order.hlc) > renewed_at;
+        let hidden = self.removed.iter().filter(|marker| marker.had_nothing_below && still_hides(marker));
         let hidden = hidden.map(|marker| marker.order.hlc.max(order.hlc.next())).max();
         let (mut at, rule) = match hidden {
             Some(at) => (at, None),
@@ -188,7 +195,7 @@ impl<'r> History<'r> {
     fn purge(&self, version: &Version, newer_at: Hlc) -> Option<Due> {
         let (at, rule) = self.rules.earliest(|rule| {
             let limit = rule.noncurrent.filter(|limit| self.exceeds(*limit) && self.rules.applies(rule, version))?;
-            Some(midnight_after(newer_at.millis(), limit.days))
+            Some(midnight_after(age_start(version, newer_at.millis()), limit.days))
         })?;
         action_for(version, Fate::Purge, at, Some(rule))
     }

@@ -2,7 +2,7 @@
 use super::*;
 use proptest::prelude::*;
 use storage_model::version::guard::{Retention, RetentionMode};
-use storage_model::version::{Birth, Guards, Order, Origin, Stamp, Tags, VersionId};
+use storage_model::version::{Birth, Guards, MadeBy, Order, Origin, Stamp, Tags, VersionId};
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
@@ -54,6 +54,24 @@ fn an_object_expires_at_the_midnight_after_its_days() {
         "{prefix}<Expiration><Days>9</Days></Expiration>|{prefix}<ID>b</ID><Expiration><Days>3</Days></Expiration>"
     ));
     assert_eq!(due(&both, &[object(1, BORN)])[0].rule, Some(1), "the shorter one wins");
+}
+
+#[test]
+fn the_days_of_a_restored_version_count_from_the_restore() {
+    let restored_at = Hlc::from_millis(BORN + 100 * DAY);
+    let tags = Some(Tags::renewing(Stamp::new(restored_at, Origin::new("fra")), Default::default()));
+    let renewed = Version { tags, ..object(1, BORN) };
+    let expiry = rules("<Filter/><Expiration><Days>3</Days></Expiration>");
+    let expired_marker = purged(marker(2, BORN + DAY), BORN + 2 * DAY, Origin::lifecycle());
+    assert_eq!(shown(&due(&expiry, &[expired_marker, renewed])), [(Fate::Expire, 1, 104)]);
+
+    let mut reinserted = object(1, BORN);
+    let birth = reinserted.birth.as_mut().unwrap();
+    birth.made_by = MadeBy::COPY;
+    birth.set_reinserted_at(restored_at);
+    let noncurrent =
+        rules("<Filter/><NoncurrentVersionExpiration><NoncurrentDays>3</NoncurrentDays></NoncurrentVersionExpiration>");
+    assert_eq!(shown(&due(&noncurrent, &[object(2, BORN + DAY), reinserted])), [(Fate::Purge, 1, 104)]);
 }
 
 #[test]

@@ -74,6 +74,8 @@ pub fn is_conflict(later: &Birth, earlier: &Birth) -> bool {
     later.order > earlier.order
         && later.order.origin != earlier.order.origin
         && later.base.as_ref().is_none_or(is_below)
+        // A version that a restore has put back has a new origin, which no base names.
+        && [later, earlier].iter().all(|it| it.reinserted_at().is_none())
 }
 
 /// Returns the conflicts between a newly arrived version and the other `versions` of its key, as (later, earlier)

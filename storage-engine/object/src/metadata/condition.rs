@@ -34,7 +34,7 @@ pub(crate) fn conditions_hold(records: &[Record], conditions: &Conditions) -> Re
         return Err(Error::PreconditionFailed(IF_SIZE));
     }
     match written_seconds {
-        Some(seconds) if *seconds != birth.order.hlc.millis() / 1000 => Err(Error::PreconditionFailed(IF_MODIFIED)),
+        Some(seconds) if *seconds != birth.modified_millis() / 1000 => Err(Error::PreconditionFailed(IF_MODIFIED)),
         _ => Ok(()),
     }
 }

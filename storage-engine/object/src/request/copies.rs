@@ -4,7 +4,7 @@
 mod restore;
 mod share;
 
-pub use restore::{Restore, RestoreSource, Restored};
+pub use restore::{MARKERS_MAX, Restore, RestoreSource, Restored};
 pub use storage_protocol::references::{REFERENCED_BYTES_MIN, References, Source};
 
 use super::operation::Operations;

@@ -146,7 +146,7 @@ pub async fn upload_part_copy(
         if_modified_since: input.copy_source_if_modified_since,
         if_unmodified_since: input.copy_source_if_unmodified_since,
     };
-    source_holds(wanted.unmet(&from.etag, from.order.hlc.millis()))?;
+    source_holds(wanted.unmet(from))?;
     let range = match &input.copy_source_range {
         None => 0..from.size_bytes,
         Some(text) => copy_range(text, from.size_bytes)?,

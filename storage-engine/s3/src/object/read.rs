@@ -71,15 +71,22 @@ pub enum Unmet {
 }
 
 impl ReadConditions {
-    /// Evaluates the preconditions for a version with this ETag, modified at `millis`. Returns `None` if all of them are met.
+    /// Evaluates the preconditions for a version. Returns `None` if all of them are met.
     ///
     /// # Source
     /// RFC 9110 section 13.2.2: entity tags come before dates, which count whole seconds.
-    pub fn unmet(&self, etag: &str, millis: u64) -> Option<Unmet> {
-        let modified = timestamp(millis / 1000 * 1000);
+    pub fn unmet(&self, birth: &Birth) -> Option<Unmet> {
+        let etag = birth.etag.as_str();
+
+        // A restored copy shows an earlier date than that of its write. A client that names a time between the two may have
+        // the content that the restore has replaced, and a cache must not keep that.
+        let [modified, written] =
+            [birth.modified_millis(), birth.order.hlc.millis()].map(|millis| timestamp(millis / 1000 * 1000));
+        let is_unchanged = |since: &Timestamp| *since == modified || *since >= written;
+
         let met = match (&self.if_match, &self.if_unmodified_since) {
             (Some(wanted), _) => wanted.has(etag),
-            (None, Some(since)) => modified <= *since,
+            (None, Some(since)) => is_unchanged(since),
             (None, None) => true,
         };
         if !met {
@@ -87,7 +94,7 @@ impl ReadConditions {
         }
         let fresh = match (&self.if_none_match, &self.if_modified_since) {
             (Some(unwanted), _) => !unwanted.has(etag),
-            (None, Some(since)) => modified > *since,
+            (None, Some(since)) => !is_unchanged(since),
             (None, None) => true,
         };
         (!fresh).then_some(Unmet::NotModified)
@@ -188,7 +195,7 @@ macro_rules! describe {
         $out.parts_count = $span.parts;
         $out.tag_count = i32::try_from(tag_count(&$opened)).ok().filter(|count| *count > 0);
         $out.e_tag = Some(ETag::Strong($birth.etag.clone()));
-        $out.last_modified = Some(timestamp($birth.order.hlc.millis()));
+        $out.last_modified = Some(timestamp($birth.modified_millis()));
         $out.metadata = (!$birth.metadata.is_empty()).then(|| $birth.metadata.clone().into_iter().collect());
         $out.server_side_encryption = encryption::shown($opened.encryption());
         $out.ssekms_key_id = encryption::shown_key($opened.encryption());
@@ -271,7 +278,7 @@ pub async fn attributes(
     let asked = || input.object_attributes.iter().flat_map(|a| a.as_str().split(','));
     let wants = |name: &str| asked().any(|a| a.trim() == name);
     let mut output = GetObjectAttributesOutput {
-        last_modified: Some(timestamp(birth.order.hlc.millis())),
+        last_modified: Some(timestamp(birth.modified_millis())),
         version_id: opened.versioned.then(|| opened.version().id.to_string()),
         ..Default::default()
     };
@@ -360,14 +367,14 @@ fn wants_checksums(mode: Option<&ChecksumMode>) -> bool {
 fn range_applies(headers: &HeaderMap, birth: &Birth) -> bool {
     let Some(condition) = headers.get("if-range").and_then(|v| v.to_str().ok()) else { return true };
     match Timestamp::parse(TimestampFormat::HttpDate, condition) {
-        Ok(date) => date == timestamp(birth.order.hlc.millis() / 1000 * 1000),
+        Ok(date) => date == timestamp(birth.modified_millis() / 1000 * 1000),
         Err(_) => condition.trim_matches('"') == birth.etag,
     }
 }
 
 fn check_preconditions(conditions: &ReadConditions, opened: &OpenedVersion, birth: &Birth) -> S3Result<()> {
-    let millis = birth.order.hlc.millis();
-    match conditions.unmet(&birth.etag, millis) {
+    let millis = birth.modified_millis();
+    match conditions.unmet(birth) {
         None => Ok(()),
         Some(Unmet::PreconditionFailed) => {
             Err(s3_error!(PreconditionFailed, "At least one of the preconditions you specified did not hold."))
@@ -396,7 +403,12 @@ fn as_http_date(time: &Timestamp) -> S3Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use storage_model::version::{Hlc, MadeBy, Order, Origin, VersionId, VersionKind};
 
+    fn written_at(millis: u64) -> Birth {
+        let order = Order { hlc: Hlc::from_millis(millis), origin: Origin::new("fra"), version_id: VersionId::NULL };
+        Birth { etag: "abc".into(), ..Birth::blank(order, VersionKind::Object) }
+    }
     fn etag(value: &str) -> Option<WantedTags> {
         Some((&value.parse::<ETagCondition>().unwrap()).into())
     }
@@ -406,7 +418,7 @@ mod tests {
 
     #[test]
     fn entity_tags_come_before_dates() {
-        let unmet = |c: ReadConditions| c.unmet("abc", 10_999);
+        let unmet = |c: ReadConditions| c.unmet(&written_at(10_999));
         let none = ReadConditions::default;
         assert_eq!(unmet(ReadConditions { if_match: etag("\"abc\""), if_unmodified_since: at(0), ..none() }), None);
         assert_eq!(unmet(ReadConditions { if_match: etag("\"x\""), ..none() }), Some(Unmet::PreconditionFailed));
@@ -418,8 +430,21 @@ mod tests {
     }
 
     #[test]
+    fn a_restored_copy_has_changed_for_a_client_that_may_have_the_replaced_content() {
+        let mut copy = Birth { made_by: MadeBy::COPY, ..written_at(30_000) };
+        copy.keep_date_of(&written_at(10_999));
+
+        let none = ReadConditions::default;
+        for (since, has_changed) in [(9_000, true), (10_000, false), (20_000, true), (30_000, false)] {
+            let if_modified = ReadConditions { if_modified_since: at(since), ..none() }.unmet(&copy);
+            let if_unmodified = ReadConditions { if_unmodified_since: at(since), ..none() }.unmet(&copy);
+            assert_eq!([if_modified.is_none(), if_unmodified.is_some()], [has_changed; 2], "since {since}");
+        }
+    }
+
+    #[test]
     fn dates_count_whole_seconds() {
-        let unmet = |c: ReadConditions| c.unmet("abc", 10_999);
+        let unmet = |c: ReadConditions| c.unmet(&written_at(10_999));
         let none = ReadConditions::default;
         assert_eq!(unmet(ReadConditions { if_modified_since: at(10_000), ..none() }), Some(Unmet::NotModified));
         assert_eq!(unmet(ReadConditions { if_modified_since: at(9_000), ..none() }), None);

@@ -146,7 +146,7 @@ pub async fn copy(handler: &S3Handler, request: S3Request<CopyObjectInput>) -> S
         if_modified_since: input.copy_source_if_modified_since,
         if_unmodified_since: input.copy_source_if_unmodified_since,
     };
-    source_holds(wanted.unmet(&from.etag, from.order.hlc.millis()))?;
+    source_holds(wanted.unmet(from))?;
 
     let replace_metadata = directive(input.metadata_directive.as_ref().map(|d| d.as_str()))?;
     let replace_tags = directive(input.tagging_directive.as_ref().map(|d| d.as_str()))?;

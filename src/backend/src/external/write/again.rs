@@ -28,6 +28,9 @@ pub async fn write_again(store: &ExternalStore, restore: Restore, after_millis: 
             None => return Ok(Restored::SourceGone),
         },
         RestoreSource::Supplied { .. } => return Err(Error::Invalid("the version must be in this store".into())),
+        RestoreSource::Hidden { .. } | RestoreSource::Earlier { .. } => {
+            return Err(Error::Invalid("an external store can only add a current version".into()));
+        }
     };
     let body = match &model {
         Some(model) if !model.is_live() => return Ok(Restored::SourceGone),
@@ -61,7 +64,8 @@ fn repeated_version(key: &str, model: Option<&Version>, order: Order, base: Opti
     let stamp = Stamp::new(order.hlc, order.origin.clone());
     version.tags = model.tags.as_ref().map(|tags| Tags::new(stamp, tags.set.clone()));
     let (guards, unknown) = (Guards::default(), Fields::default());
-    let mut birth = Birth { order, base, guards, made_by: MadeBy::COPY, unknown, ..old };
+    let mut birth = Birth { order, base, guards, made_by: MadeBy::COPY, unknown, ..old.clone() };
+    birth.keep_date_of(&old);
     birth.set_restored_from(source_id(model));
     version.birth = Some(birth);
     version

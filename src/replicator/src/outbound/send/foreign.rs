@@ -236,8 +236,10 @@ async fn send_in_order(
 ) -> Result<(), Failed> {
     let birth = version.birth.as_ref().expect("a live version has a creation record");
     let follows = birth.base.as_ref().is_none_or(|base| known.of(base.version_id).is_some());
-    // If the rule leaves existing objects where they are, they must not be sent as predecessors either.
-    if follows && known.is_newest(birth.order.hlc.bits()) || !settings.existing_objects {
+    // If the rule leaves existing objects where they are, they must not be sent as predecessors either. A version that a restore
+    // has inserted must still end up below the newer ones.
+    let is_sent_alone = !settings.existing_objects && birth.reinserted_at().is_none();
+    if follows && known.is_newest(birth.order.hlc.bits()) || is_sent_alone {
         return send::version(end, route, settings, known, version).await;
     }
     let order = |v: &Version| v.birth.as_ref().map(|b| b.order.clone());
@@ -245,7 +247,7 @@ async fn send_in_order(
     all.retain(|v| sends_birth(settings, v));
     all.sort_by_key(order);
     for earlier in all.iter().filter(|v| order(v) < order(version)) {
-        if known.of(earlier.id).is_none() {
+        if settings.existing_objects && known.of(earlier.id).is_none() {
             send::version(end, route, settings, known, earlier).await?;
         }
     }

@@ -348,8 +348,9 @@ fn latest_due(rules: &Lifecycle, packed: &[Version], records: &[Record]) -> Opti
 }
 
 /// Whether a version that is to be permanently deleted still has the position in its key's history and the tags that
-/// made it due.
+/// made it due, and no restore has brought it back since.
 fn is_still_due(rules: &Lifecycle, due: &Due, now: &Version, is_latest: bool) -> bool {
     let is_covered = due.rule.is_none_or(|rule| rules.applies(&rules.rules[rule], now));
-    is_covered && is_latest == (due.fate != Fate::Purge)
+    let has_same_age = now.restored_millis() == due.version.restored_millis();
+    is_covered && has_same_age && is_latest == (due.fate != Fate::Purge)
 }

@@ -1,5 +1,10 @@
-//! Returns one key to an earlier state, by adding a version or a delete marker. Unlike CopyObject, it keeps the ETag, the
-//! parts and the ACL, needs no customer-provided key, and has no size limit.
+//! Returns one key to an earlier state, by adding a version or a delete marker. Unlike CopyObject, it keeps the date, the ETag,
+//! the parts and the ACL, needs no customer-provided key, and has no size limit.
+mod earlier;
+mod hidden;
+
+pub use hidden::MARKERS_MAX;
+
 use super::{Copies, References, sent_bytes};
 use crate::metadata::audit::deletes::{DeleteAuthor, DeleteEffect, with_author};
 use crate::metadata::bucket::past::source_id;
@@ -13,7 +18,7 @@ use crate::{Body, Bucket, Conditions, Error, Protection, Versioning};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_model::record::Record;
-use storage_model::version::{AccessList, Birth, MadeBy, Order, Tags, Version, VersionId, VersionKind};
+use storage_model::version::{AccessList, Birth, MadeBy, Order, Stamp, Tags, Version, VersionId, VersionKind};
 use storage_protocol::encoded;
 
 /// A request to restore one key.
@@ -50,6 +55,17 @@ pub enum RestoreSource {
         #[serde(with = "encoded::version")]
         version: Box<Version>,
     },
+    /// The live version that only delete markers hide, named as for `Stored`. The markers are removed, so it keeps its ID.
+    Hidden {
+        #[serde(with = "encoded::id")]
+        id: VersionId,
+    },
+    /// A recoverable version, whose copy takes its place among the noncurrent versions. Any newer version will do as the latest
+    /// one, so [`Restore::expected`] is ignored.
+    Earlier {
+        #[serde(with = "encoded::id")]
+        id: VersionId,
+    },
 }
 
 /// The outcome of a [`Restore`].
@@ -58,7 +74,7 @@ pub enum Restored {
     Written,
     /// The key's latest version is not the expected one. Nothing was written.
     Changed,
-    /// The store no longer has the source. Nothing was written.
+    /// The store no longer has the source, or removing markers would not make it current. Clients read what they did before.
     SourceGone,
 }
 
@@ -96,6 +112,11 @@ impl Copies {
                 opened = self.reader.open_recoverable(bucket, key, *id).await?;
                 (bucket, opened.version(), Some(&opened))
             }
+            RestoreSource::Hidden { id } => return Box::pin(self.unhide(&bucket, restore, *id)).await,
+            RestoreSource::Earlier { id } => {
+                opened = self.reader.open_recoverable(&restore.bucket, key, *id).await?;
+                (&restore.bucket, opened.version(), Some(&opened))
+            }
         };
 
         let invalid = || Error::Invalid(format!("version {} is not an object with data at the key {key}", source.id));
@@ -110,6 +131,7 @@ impl Copies {
         let unknown = References::to(source_bucket, source, all_bytes.clone(), &bucket.name).to_fields();
         let mut new_birth = Birth { made_by: MadeBy::COPY, unknown, ..birth.clone() };
         new_birth.set_restored_from(source_id(source));
+        new_birth.keep_date_of(birth);
         let state = NewState::Object { source, birth: new_birth };
 
         // Only a version with an ID of its own can share the stored data, and only within one bucket name.
@@ -132,7 +154,17 @@ impl Copies {
         self.commit(&bucket, restore, state, data).await
     }
 
-    /// Makes `state` current, unless the key's latest version is no longer the expected one.
+    /// Checks that this site may write to the bucket. The caller has counted its write before, so a new fence either stops that
+    /// or waits for it.
+    async fn check_unfenced(&self, bucket: &Bucket) -> Result<(), Error> {
+        if let Some(fence) = self.buckets.fences.check(&bucket.name, true) {
+            return Err(Error::unavailable(format!("the bucket is fenced by failover drill {}", fence.drill)));
+        }
+        self.operations.coordinator.site_roles.admit(&bucket.name).await?;
+        Ok(())
+    }
+
+    /// Makes `state` current, unless the key's latest version is no longer the expected one. An earlier version goes below that.
     async fn commit(
         &self,
         bucket: &Bucket,
@@ -143,12 +175,12 @@ impl Copies {
         let Restore { key, expected, is_cover, .. } = restore;
         let operations = &self.operations;
 
-        // The write is counted before it reads the fences, so a new fence either stops it or waits for it.
         let _writing = self.buckets.fences.write(&bucket.name);
-        if let Some(fence) = self.buckets.fences.check(&bucket.name, true) {
-            return Err(Error::unavailable(format!("the bucket is fenced by failover drill {}", fence.drill)));
+        self.check_unfenced(bucket).await?;
+
+        if let (RestoreSource::Earlier { .. }, NewState::Object { source, birth }) = (&restore.source, &state) {
+            return Box::pin(self.insert_earlier(bucket, restore, source, birth, data)).await;
         }
-        operations.coordinator.site_roles.admit(&bucket.name).await?;
 
         // A deciding site and a permanent delete only know the conditions of S3.
         let is_delete = matches!(state, NewState::Deleted);
@@ -181,16 +213,7 @@ impl Copies {
                     // The version gets the bucket's default retention, and not the Object Lock state of its source.
                     let guards =
                         bucket.guards_at_birth(&Protection::default(), &stamp, operations.sets.clock.present());
-                    let tags = restore.tags.as_ref().or(source.tags.as_ref().map(|tags| &tags.set));
-                    Version {
-                        birth: Some(Birth { order, base, guards, ..birth.clone() }),
-                        tags: tags.map(|set| Tags::new(stamp.clone(), set.clone())),
-                        access: source
-                            .access
-                            .as_ref()
-                            .map(|access| AccessList::new(stamp.clone(), access.text.clone())),
-                        ..Version::blank(key, version_id)
-                    }
+                    copy_of(source, restore, Birth { order, base, guards, ..birth.clone() })
                 }
             };
             if *is_cover {
@@ -216,6 +239,19 @@ impl Copies {
     }
 }
 
+/// Returns the version with this birth, which has the ACL of `source` and the tags that the request asks for.
+fn copy_of(source: &Version, restore: &Restore, birth: Birth) -> Version {
+    let stamp = Stamp::new(birth.order.hlc, birth.order.origin.clone());
+    let tags = restore.tags.as_ref().or(source.tags.as_ref().map(|tags| &tags.set));
+    let blank = Version::blank(&restore.key, birth.order.version_id);
+    Version {
+        birth: Some(birth),
+        tags: tags.map(|set| Tags::new(stamp.clone(), set.clone())),
+        access: source.access.as_ref().map(|access| AccessList::new(stamp.clone(), access.text.clone())),
+        ..blank
+    }
+}
+
 /// Checks that a key's latest version is the expected one, and returns its birth.
 fn check_expected<'a>(latest: Option<&'a Record>, expected: Option<&Order>) -> Result<Option<&'a Birth>, Error> {
     let birth = latest.and_then(|record| record.version.birth.as_ref());
@@ -227,7 +263,7 @@ fn check_expected<'a>(latest: Option<&'a Record>, expected: Option<&Order>) -> R
 fn conditions_for(latest: Option<&Birth>) -> Conditions {
     match latest {
         Some(birth) if birth.kind == VersionKind::Object => {
-            Conditions { written_seconds: Some(birth.order.hlc.millis() / 1000), ..Conditions::of_etag(&birth.etag) }
+            Conditions { written_seconds: Some(birth.modified_millis() / 1000), ..Conditions::of_etag(&birth.etag) }
         }
         _ => Conditions::only_new(),
     }

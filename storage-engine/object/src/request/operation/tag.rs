@@ -23,8 +23,22 @@ impl Operations {
         tags: BTreeMap<String, String>,
         traceparent: Option<String>,
     ) -> Result<VersionId, Error> {
-        let set = |stamp, version: &mut Version| version.tags = Some(Tags::new(stamp, tags.clone()));
+        let set = |stamp, version: &mut Version| {
+            version.tags = Some(Tags::replacing(version.tags.as_ref(), stamp, tags.clone()));
+        };
         self.change_tags_or_acl(bucket, key, version, (Change::Tags, &set), traceparent).await
+    }
+
+    /// Gives a version these tags and a new lifecycle age, for a restore that makes it current again.
+    pub(crate) async fn renew(
+        &self,
+        bucket: &str,
+        key: &str,
+        id: VersionId,
+        tags: BTreeMap<String, String>,
+    ) -> Result<(), Error> {
+        let set = |stamp, version: &mut Version| version.tags = Some(Tags::renewing(stamp, tags.clone()));
+        self.change_tags_or_acl(bucket, key, Some(id), (Change::Tags, &set), None).await.map(drop)
     }
 
     /// Replaces the ACL of an opened version, and returns the version's ID.
@@ -76,6 +90,10 @@ impl Operations {
             let admitted = self.coordinator.admit(name, &changed, change).await?;
             let mut version = Version::blank(key, id);
             set(stamp, &mut version);
+            // New tags inherit from those that they replace, which the blank version lacks.
+            if version.tags.is_some() {
+                version.tags = changed.tags;
+            }
             if let Some(tags) = &version.tags {
                 Box::pin(self.writer.keep_tags(&bucket, opened.version(), &tags.stamp)).await?;
             }

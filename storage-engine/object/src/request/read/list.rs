@@ -6,6 +6,7 @@ mod deleted;
 mod past;
 
 use super::Reader;
+use crate::metadata::bucket::past::Entry;
 use crate::metadata::tier::ColdId;
 use crate::pool::Sets;
 use crate::set::quiet::{ALWAYS, Sought};
@@ -42,6 +43,8 @@ pub(crate) const KEY_BYTES_MAX: usize = 1_024;
 pub struct ListEntry {
     pub version: Version,
     pub is_latest: bool,
+    /// The date that the listing shows, in Unix milliseconds.
+    pub modified_millis: u64,
     /// Set if the version's data is in a storage tier.
     pub cold: Option<Box<ColdCopy>>,
     cold_id: Option<ColdId>,
@@ -351,8 +354,10 @@ impl ListWalk {
                 return;
             }
             let (is_latest, cold_id) = (is_latest(&record), ColdId::of(&record));
+            let modified_millis = listed_date(&record);
             let Record { version, default_encryption, .. } = record;
-            self.page.entries.push(ListEntry { version, is_latest, cold: None, cold_id, default_encryption });
+            let entry = ListEntry { version, is_latest, modified_millis, cold: None, cold_id, default_encryption };
+            self.page.entries.push(entry);
         }
     }
 
@@ -369,6 +374,19 @@ impl ListWalk {
         self.page.next = if self.more { self.last } else { None };
         self.page
     }
+}
+
+/// Returns the date of a version in a listing. An expiry marker shows when it began to hide its object, which can be months after
+/// that was due, so that a client which goes back in time by these dates agrees with a view.
+fn listed_date(record: &Record) -> u64 {
+    let Some(birth) = &record.version.birth else { return 0 };
+
+    // Recognizing an expiry marker takes a hash, so the cheap test comes first.
+    let was_stored_later = record.ballot.millis() > birth.order.hlc.millis();
+    if was_stored_later && record.version.is_expiry_marker() {
+        return Entry::live(record.version.clone(), Some(record)).added_at();
+    }
+    birth.modified_millis()
 }
 
 fn is_object(record: &Record) -> bool {

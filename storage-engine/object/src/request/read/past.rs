@@ -174,7 +174,10 @@ impl PastBucket {
 
     fn as_it_was(&self, Held { entry, record }: Held) -> Option<Existing> {
         let past = entry.into_past(self.at_millis)?;
-        let record = Record { version: past.entry.version, ..record };
+        // A listing shows when an expiry marker was stored, and the marker's kept record was stored later.
+        let pending_since =
+            if past.entry.version.is_delete_marker() { past.entry.added_at() } else { record.pending_since };
+        let record = Record { version: past.entry.version, pending_since, ..record };
         Some(Existing { record, has_data: past.entry.has_data, is_certain: past.is_certain })
     }
 

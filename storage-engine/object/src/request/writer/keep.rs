@@ -179,11 +179,13 @@ impl VersionWriter {
         // Only the time at which this store got a newer version counts, because a peer chooses the dates.
         let now = self.sets.clock.now_millis();
         let start = Hlc::from_millis(now.saturating_sub(window.millis_at(now)));
+        // A version that a restore has inserted below older writes has only been recoverable since then.
+        let restored_millis = record.version.restored_millis().unwrap_or(0);
         let mut hidden_millis = None;
         for from in [start, hidden_by] {
             let page = self.sets.older_versions(record.bucket, record.key(), Some(from), SUCCESSORS_MAX).await?;
             let newer = page.records.iter().filter(|it| it.version.is_live() && order(it) > order(record));
-            hidden_millis = newer.map(|it| it.ballot.millis()).chain(hidden_millis).min();
+            hidden_millis = newer.map(|it| it.ballot.millis().max(restored_millis)).chain(hidden_millis).min();
 
             let has_window_passed = hidden_millis.is_some_and(|hidden| hidden <= start.millis());
             if has_window_passed {

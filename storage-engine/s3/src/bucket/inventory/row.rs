@@ -17,7 +17,7 @@ const OF_VERSIONS: [Column; 3] = [
 /// The columns that a configuration may ask for, in S3's order.
 pub const OPTIONAL: [Column; 10] = [
     ("Size", |entry, birth| unless_delete_marker(entry, birth.size_bytes)),
-    ("LastModifiedDate", |_, birth| date(birth.order.hlc.millis())),
+    ("LastModifiedDate", |entry, _| date(entry.modified_millis)),
     ("ETag", |entry, birth| unless_delete_marker(entry, percent::encode_path(&birth.etag))),
     ("StorageClass", |entry, birth| {
         unless_delete_marker(entry, percent::encode_path(&storage_class::of(birth, entry.cold.as_deref())))

@@ -75,7 +75,7 @@ async fn open_local(handler: &S3Handler, call: &Call<'_>, range: Option<&str>) -
         if_modified_since: date("x-amz-copy-source-if-modified-since"),
         if_unmodified_since: date("x-amz-copy-source-if-unmodified-since"),
     };
-    write::source_holds(conditions.unmet(&from.etag, from.order.hlc.millis()))?;
+    write::source_holds(conditions.unmet(from))?;
     let range = range.map_or(Ok(0..from.size_bytes), |range| copy_range(range, from.size_bytes))?;
     Ok(Source {
         size_bytes: range.end - range.start,

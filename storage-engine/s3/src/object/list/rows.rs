@@ -68,7 +68,7 @@ impl ListRows {
     fn entry(&mut self, entry: &ListEntry, names: &Names, owners: Option<&Owners<'_>>, details: Option<&Details<'_>>) {
         let Some(birth) = &entry.version.birth else { return };
         self.text("Key", &names.write(&entry.version.key));
-        self.date("LastModified", birth.order.hlc.millis());
+        self.date("LastModified", entry.modified_millis);
         if !entry.version.is_delete_marker() {
             self.object(entry, birth);
         }

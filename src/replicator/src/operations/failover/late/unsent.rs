@@ -99,6 +99,7 @@ fn cover_of(bucket: &str, current: &Version, order: Order) -> Option<Version> {
         ..original.clone()
     };
     birth.set_restored_from(source_id(current));
+    birth.keep_date_of(original);
     birth.set_cover();
     Some(Version {
         birth: Some(birth),
