@@ -1,4 +1,6 @@
 //! Tests `isthmus bucket restore` by what clients read afterwards.
+mod as_before;
+
 use crate::bucket_replication::copies::noise;
 use crate::harness::cores;
 use crate::harness::mesh::Sites;
@@ -373,7 +375,12 @@ async fn a_killed_restore_crosses_pages_writes_each_key_once_and_keeps_a_concurr
         list =
             page.next_key_marker.map(|key| request.key_marker(key).set_version_id_marker(page.next_version_id_marker));
     }
-    assert!(versions == keys.into_iter().map(|key| (key, 2)).collect());
+    // One key has too many markers to remove, and another has the client's write.
+    let with_count = |key: String| {
+        let count = if key == "k0001" || key == "k1199" { 2 } else { 1 };
+        (key, count)
+    };
+    assert!(versions == keys.into_iter().map(with_count).collect());
     assert_contains(&restore(fra, &options, 0).await, &["RESTORED", "1 reverted, 0 undeleted"]);
     assert_eq!(read(fra, BUCKET, "k1199").await, "good");
 }
@@ -435,7 +442,7 @@ async fn tags_and_purged_versions_come_back_but_no_newer_retention_is_applied() 
             assert_eq!(object.object_lock_mode, None);
             contents.push(String::from_utf8(object.body.collect().await.unwrap().to_vec()).unwrap());
         }
-        assert_eq!(contents, ["third", "second", "first", "third"], "at {}", site.name);
+        assert_eq!(contents, ["third", "third", "second", "first"], "at {}", site.name);
         assert_eq!(site.s3.get_object_tagging().bucket(BUCKET).key("state").send().await.unwrap().tag_set, []);
     }
 }

@@ -1,4 +1,4 @@
-//! Restores buckets to an earlier time, by adding versions and delete markers that replicate like any others.
+//! Restores buckets to an earlier time, by adding versions and by adding or removing delete markers. These changes replicate like any others.
 //!
 //! A restore is a job in the journal. Any replicator of the site accepts it, and the one with the lease runs it. Each write
 //! depends on the key's current version, so it is harmless if two replicators overlap.

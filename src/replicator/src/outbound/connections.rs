@@ -59,7 +59,7 @@ impl PeerHandle {
         self.stop.cancel();
     }
 
-    fn store_lacks(&self) -> Vec<Capability> {
+    pub(crate) fn store_lacks(&self) -> Vec<Capability> {
         self.connection().map_or_else(|| self.last_lacks.borrow().clone(), |connection| connection.store_lacks())
     }
 

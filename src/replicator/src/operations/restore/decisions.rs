@@ -5,6 +5,7 @@ use super::history::Keys;
 use super::key_history::{KeyHistory, Times};
 use super::plan::{self, Decision, Pass, Scope, Step};
 use super::site::Site;
+use super::write::may_remove_markers;
 use crate::error::AdminError;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -22,6 +23,7 @@ pub(super) struct Decisions {
     times: Times,
     scope: Scope,
     pass: Pass,
+    may_remove_markers: bool,
     clock: Arc<dyn Clock>,
     /// The objects among the keys so far that the restore takes from clients.
     pub losses: Losses,
@@ -56,6 +58,7 @@ impl Decisions {
             times,
             scope,
             pass,
+            may_remove_markers: into.is_none() && may_remove_markers(site, bucket).await?,
             clock: site.status.clock.clone(),
             losses: Losses::default(),
         })
@@ -68,7 +71,8 @@ impl Decisions {
         if let Some(loss) = Loss::of(&key, &source, target, self.scope) {
             self.losses.add(&loss);
         }
-        Ok(Some((key, plan::decide(&source, target, self.scope, self.pass, self.clock.now_millis()))))
+        let now = self.clock.now_millis();
+        Ok(Some((key, plan::decide(&source, target, self.scope, self.pass, now, self.may_remove_markers))))
     }
 
     /// Moves on to the next object that the restore takes from clients.

@@ -1,5 +1,5 @@
 //! Reads the history of a bucket key by key, from this site's store or from a peer.
-use super::key_history::{KeyHistory, Times, object, size};
+use super::key_history::{KeyHistory, Times, modified, object, size};
 use crate::error::AdminError;
 use isthmus_backend::recovery_window::RecoverableData;
 use isthmus_backend::{Error, Store};
@@ -95,7 +95,7 @@ impl History {
             (entry.existed_at(last_seen) && !entry.version.is_delete_marker()).then(|| KeptVersion {
                 version_id: entry.version.id.to_string(),
                 bytes: size(&entry.version),
-                written: entry.date(),
+                written: modified(&entry.version),
                 last_seen,
                 has_data: entry.has_data,
                 key: entry.version.key,
@@ -191,7 +191,7 @@ impl Keys {
                     page.objects.push(PastObject {
                         key: key.clone(),
                         bytes: size(&entry.version),
-                        written: entry.date(),
+                        written: modified(&entry.version),
                         version_id: entry.removed_millis.is_none().then(|| entry.version.id.to_string()),
                     });
                     key

@@ -2,8 +2,9 @@
 //!
 //! [`Entry::at`] says whether a version existed at a time. The state of a key is its newest version that did.
 use std::collections::BTreeSet;
-use storage_model::version::{Birth, Version, VersionId};
-use storage_object::recovery_window::{Entry, Past};
+use storage_model::version::{Birth, Tags, Version, VersionId};
+use storage_object::copies::MARKERS_MAX;
+use storage_object::recovery_window::{Entry, Past, source_id};
 
 /// The most earlier versions of one key that a run brings back. Repeating the restore brings back the next ones.
 const EARLIER_MAX: usize = 10_000;
@@ -13,6 +14,18 @@ const EARLIER_MAX: usize = 10_000;
 pub(super) struct Times {
     pub to: u64,
     pub began_at: u64,
+}
+
+/// What the newest live versions of a key are, as far as they have been read.
+#[derive(Clone, Copy, Default)]
+enum Top {
+    #[default]
+    Empty,
+    /// This many delete markers, all of which can be removed.
+    Markers(usize),
+    /// Such markers, and then the object with this source ID.
+    HiddenObject(VersionId),
+    Other,
 }
 
 /// What matters of one key's history.
@@ -25,6 +38,9 @@ pub(super) struct KeyHistory {
     /// The current version or marker at [`Times::began_at`].
     pub at_start: Option<Entry>,
     pub current: Option<Entry>,
+    top: Top,
+    /// Whether a restore has begun to remove the markers above a live object after [`Times::began_at`].
+    pub was_unhidden: bool,
     /// The last object that clients could read between these two times.
     pub last_object: Option<Entry>,
     /// When the oldest delete marker above `last_object` was added.
@@ -35,8 +51,8 @@ pub(super) struct KeyHistory {
     pub has_late_arrival: bool,
     /// The noncurrent objects of [`Times::to`] that were permanently deleted since, and can be brought back. Newest first.
     pub earlier: Vec<Version>,
-    /// The number of all such objects, including those without data.
-    pub earlier_count: u64,
+    /// The source IDs of all such objects, including those without data.
+    pub missing: BTreeSet<VersionId>,
     /// The versions that a restore has brought back already.
     returned: BTreeSet<VersionId>,
 }
@@ -48,6 +64,11 @@ pub(super) fn object(entry: &Option<Entry>) -> Option<&Entry> {
 
 pub(super) fn size(version: &Version) -> u64 {
     version.birth.as_ref().map_or(0, |birth| birth.size_bytes)
+}
+
+/// Returns the `Last-Modified` of an object, in Unix milliseconds.
+pub(super) fn modified(version: &Version) -> u64 {
+    version.birth.as_ref().map_or(0, Birth::modified_millis)
 }
 
 impl KeyHistory {
@@ -69,7 +90,45 @@ impl KeyHistory {
         }
         if entry.removed_at().is_none() {
             self.current.get_or_insert_with(|| entry.clone());
-            self.returned.extend(entry.version.birth.as_ref().and_then(Birth::restored_from));
+            self.note_top(entry);
+            if let Some(original) = entry.version.birth.as_ref().and_then(Birth::restored_from) {
+                self.note_returned(original);
+            }
+        }
+    }
+
+    /// Whether removing the key's newest delete markers would make this version current.
+    pub fn only_markers_hide(&self, version: &Entry) -> bool {
+        matches!(self.top, Top::HiddenObject(id) if id == version.source_id())
+    }
+
+    /// Notes the key's next live version.
+    fn note_top(&mut self, entry: &Entry) {
+        let markers = match self.top {
+            Top::Empty => 0,
+            Top::Markers(count) => count,
+            Top::HiddenObject(_) | Top::Other => return,
+        };
+
+        // Without its cover, a late write would count as having taken effect.
+        let version = &entry.version;
+        let is_cover = version.birth.as_ref().is_some_and(Birth::is_cover);
+        self.top = if !version.is_delete_marker() {
+            if markers > 0 { Top::HiddenObject(entry.source_id()) } else { Top::Other }
+        } else if is_cover || version.id.is_null() || markers == MARKERS_MAX {
+            Top::Other
+        } else {
+            Top::Markers(markers + 1)
+        };
+    }
+
+    /// Notes that a version has a live copy. One that has the place of its original can come directly before or after that.
+    fn note_returned(&mut self, original: VersionId) {
+        self.returned.insert(original);
+        if self.missing.remove(&original)
+            && let Some(index) = self.earlier.iter().rposition(|it| source_id(it) == original)
+        {
+            self.earlier.remove(index);
         }
     }
 
@@ -80,14 +139,21 @@ impl KeyHistory {
             return;
         }
 
-        let is_newer = entry.date() > began_at && entry.outlasts(began_at);
-        let is_retagged = entry.tagged_at() > began_at && entry.removed_at().is_none() && self.current.is_none();
+        // A restore sets the tags of an object before it removes the markers above that.
+        let has_new_tags = entry.tagged_at() > began_at && entry.removed_at().is_none();
+        let is_renewed = has_new_tags && entry.version.tags.as_ref().is_some_and(Tags::is_of_restore);
+        self.was_unhidden |= is_renewed;
+
+        // A version that a restore has inserted below the current one is no client's write either.
+        let is_reinserted = entry.version.birth.as_ref().and_then(Birth::reinserted_at).is_some();
+        let is_newer = entry.added_at() > began_at && entry.outlasts(began_at) && !is_reinserted;
+        let is_retagged = has_new_tags && !is_renewed && self.current.is_none();
         self.has_later_write |= is_newer || is_retagged;
 
         // No store records when tags arrived, so any change of them counts.
-        let arrived_late = entry.date() <= began_at && entry.stored.is_none_or(|it| it.millis() > began_at);
+        let arrived_late = entry.added_at() <= began_at && entry.stored.is_none_or(|it| it.millis() > began_at);
         let was_removed_late = !entry.outlasts(began_at) && entry.readable_until_millis > Some(began_at);
-        self.has_late_arrival |= arrived_late || was_removed_late || entry.tagged_at() > entry.date();
+        self.has_late_arrival |= arrived_late || was_removed_late || entry.tagged_at() > entry.added_at();
     }
 
     /// Looks for the object that an undelete would bring back.
@@ -122,7 +188,7 @@ impl KeyHistory {
             return;
         }
 
-        self.earlier_count += 1;
+        self.missing.insert(entry.source_id());
         if entry.has_data && self.earlier.len() < EARLIER_MAX {
             self.earlier.push(entry.version);
         }
@@ -153,11 +219,18 @@ pub(super) fn is_later(one: &Option<Entry>, other: &Option<Entry>) -> bool {
     one.as_ref().map(Entry::order) > other.as_ref().map(Entry::order)
 }
 
+/// Whether a client reads the same from both objects, including their dates.
 pub(super) fn reads_alike(wanted: Option<&Entry>, held: Option<&Entry>) -> bool {
-    versions_read_alike(wanted.map(|it| &it.version), held.map(|it| &it.version))
+    let has_right_date = wanted.zip(held).is_none_or(|(wanted, held)| {
+        // Release 0.4.0 gives a copy a new date. Its restores must still end, and add nothing when they are repeated.
+        let is_undated_copy =
+            |it: &Birth| it.original_millis().is_none() && it.restored_from() == Some(wanted.source_id());
+        modified(&wanted.version) == modified(&held.version) || held.version.birth.as_ref().is_some_and(is_undated_copy)
+    });
+    has_right_date && versions_read_alike(wanted.map(|it| &it.version), held.map(|it| &it.version))
 }
 
-/// Whether a client reads the same from both. A delete marker reads like no version.
+/// Whether a client reads the same from both, apart from their dates. A delete marker reads like no version.
 pub(crate) fn versions_read_alike(wanted: Option<&Version>, held: Option<&Version>) -> bool {
     fn content<'a>(version: &'a Version, it: &'a Birth) -> impl PartialEq + 'a {
         let tags = version.tags.as_ref().map(|tags| &tags.set).filter(|set| !set.is_empty());

@@ -52,15 +52,35 @@ pub(super) enum Step {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Write {
-    /// The noncurrent versions to add again first, the oldest first.
+    /// The noncurrent versions to add again once the current one is right, the oldest first.
     pub earlier: Vec<Version>,
-    /// The version to add again, or `None` to delete the key.
+    /// The version that clients must read, or `None` to delete the key.
     pub source: Option<Version>,
+    pub method: Method,
     /// The current version or marker, on which the write depends.
     pub expected: Option<Order>,
     pub effect: Effect,
+    /// Whether at most the noncurrent versions remain to be written.
+    pub is_current_right: bool,
     /// Whether an earlier attempt has made this write.
     pub is_done: bool,
+}
+
+impl Write {
+    /// Whether the object comes back under its own version ID, or stays under its present one. A delete changes no ID either.
+    pub fn keeps_version_id(&self) -> bool {
+        self.source.is_none() || self.method != Method::Add
+    }
+}
+
+/// How a key gets its current state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Method {
+    /// It had that state when the restore began.
+    Keep,
+    RemoveMarkers,
+    /// It gets a copy or a delete marker.
+    Add,
 }
 
 /// What a write changes for a client that reads the key, compared with when the restore began.
@@ -69,7 +89,7 @@ pub(super) enum Effect {
     Reverts,
     Undeletes,
     Deletes,
-    /// The write only keeps the key as it is, above the earlier versions that come back.
+    /// The write only brings back earlier versions.
     None,
 }
 
@@ -81,14 +101,28 @@ pub(super) struct Decision {
 }
 
 /// Decides on a key. `source` and `target` are the same, unless the restore writes to another bucket.
-pub(super) fn decide(source: &KeyHistory, target: &KeyHistory, scope: Scope, pass: Pass, now: u64) -> Decision {
-    let step = step(source, target, scope, pass, now);
+pub(super) fn decide(
+    source: &KeyHistory,
+    target: &KeyHistory,
+    scope: Scope,
+    pass: Pass,
+    now: u64,
+    may_remove_markers: bool,
+) -> Decision {
+    let step = step(source, target, scope, pass, now, may_remove_markers);
     let returned = if let Step::Write(write) = &step { write.earlier.len() as u64 } else { 0 };
-    let versions_left_out = if scope == Scope::Deleted { 0 } else { source.earlier_count - returned };
+    let versions_left_out = if scope == Scope::Deleted { 0 } else { source.missing.len() as u64 - returned };
     Decision { step, versions_left_out, is_uncertain: source.is_uncertain }
 }
 
-fn step(source: &KeyHistory, target: &KeyHistory, scope: Scope, pass: Pass, now: u64) -> Step {
+fn step(
+    source: &KeyHistory,
+    target: &KeyHistory,
+    scope: Scope,
+    pass: Pass,
+    now: u64,
+    may_remove_markers: bool,
+) -> Step {
     let before = object(&target.at_start);
     let current = object(&target.current);
     let unchanged = if current.is_some() { Step::Keep } else { Step::Absent };
@@ -110,9 +144,16 @@ fn step(source: &KeyHistory, target: &KeyHistory, scope: Scope, pass: Pass, now:
         return unchanged;
     }
 
-    // A key that an earlier attempt has restored still counts as a write, so that the counts survive a crash.
+    // The earlier versions need a newer one above them at every site, and expiry markers are not replicated.
     let earlier = if scope == Scope::Versions { &source.earlier[..] } else { &[] };
-    let is_done = reads_alike(wanted, current) && earlier.is_empty();
+    let newest_earlier = earlier.first().and_then(|it| it.birth.as_ref()).map(|birth| birth.order.hlc);
+    let hides_earlier =
+        |it: &Entry| !it.version.is_expiry_marker() && it.order().map(|order| order.hlc) > newest_earlier;
+    let has_room_below = earlier.is_empty() || target.current.as_ref().is_some_and(hides_earlier);
+
+    // A key that an earlier attempt has restored still counts as a write, so that the counts survive a crash.
+    let is_current_right = reads_alike(wanted, current) && has_room_below;
+    let is_done = is_current_right && earlier.is_empty();
     let effect = match (before, wanted) {
         _ if reads_alike(wanted, before) => Effect::None,
         (_, None) => Effect::Deletes,
@@ -123,12 +164,13 @@ fn step(source: &KeyHistory, target: &KeyHistory, scope: Scope, pass: Pass, now:
         return unchanged;
     }
 
-    if !is_done {
+    let is_as_before = before.map(Entry::order) == current.map(Entry::order);
+    if !is_current_right {
         // What a client has written since the restore began is newer than the user's decision, so it stays.
-        // An expiry is not a client's write.
-        let was_replaced = before.map(Entry::order) != current.map(Entry::order) && expired_at.is_none();
+        // An expiry is not a client's write, and neither is the restore's own removal of a marker.
+        let was_replaced = !is_as_before && expired_at.is_none() && !target.was_unhidden;
         if target.has_later_write || was_replaced {
-            let is_in_future = target.current.as_ref().is_some_and(|it| it.date() > now);
+            let is_in_future = target.current.as_ref().is_some_and(|it| it.added_at() > now);
             return Step::Skip(if is_in_future { Skip::Future } else { Skip::Changed });
         }
 
@@ -136,23 +178,35 @@ fn step(source: &KeyHistory, target: &KeyHistory, scope: Scope, pass: Pass, now:
         if wanted.is_some_and(|it| !it.has_data) {
             return Step::Skip(Skip::Gone);
         }
+    }
 
-        // The first pass has dealt with every key that the returning peer has not changed.
-        let has_late_arrival = source.has_late_arrival || target.has_late_arrival;
-        if matches!(pass, Pass::Again { .. }) && !has_late_arrival {
-            return unchanged;
-        }
+    // The first pass has dealt with every key that the returning peer has not changed.
+    let has_late_arrival = source.has_late_arrival || target.has_late_arrival;
+    if !is_done && matches!(pass, Pass::Again { .. }) && !has_late_arrival {
+        return unchanged;
     }
 
     // An object that expires during the first pass was there when the restore began, and still needs a write.
     let has_vanished = effect == Effect::None && current.is_none() && wanted.is_some();
     let effect = if has_vanished { Effect::Reverts } else { effect };
 
+    let can_unhide = may_remove_markers && wanted.is_some_and(|it| target.only_markers_hide(it) && hides_earlier(it));
+    let was_unhidden = is_current_right && wanted.is_some() && wanted.map(Entry::order) == current.map(Entry::order);
+    let method = if is_current_right && is_as_before {
+        Method::Keep
+    } else if can_unhide || was_unhidden {
+        Method::RemoveMarkers
+    } else {
+        Method::Add
+    };
+
     Step::Write(Write {
         earlier: earlier.iter().rev().cloned().collect(),
         source: wanted.map(|it| it.version.clone()),
+        method,
         expected: target.current.as_ref().and_then(Entry::order).cloned(),
         effect,
+        is_current_right,
         is_done,
     })
 }
@@ -183,7 +237,7 @@ pub(super) fn count(counts: &mut RestoreCounts, key: &str, step: &Step) {
                 counts.samples.insert(key.into(), why.to_string());
             }
         }
-        Step::Write(Write { earlier, source, effect, .. }) => {
+        Step::Write(write @ Write { earlier, source, effect, .. }) => {
             match effect {
                 Effect::Reverts => counts.reverted += 1,
                 Effect::Undeletes => counts.undeleted += 1,
@@ -191,7 +245,8 @@ pub(super) fn count(counts: &mut RestoreCounts, key: &str, step: &Step) {
                 Effect::None => counts.unchanged += u64::from(source.is_some()),
             }
             counts.versions += earlier.len() as u64;
-            counts.bytes += earlier.iter().chain(source).map(size).sum::<u64>();
+            let copied = source.iter().filter(|_| !write.keeps_version_id());
+            counts.bytes += earlier.iter().chain(copied).map(size).sum::<u64>();
         }
     }
 }

@@ -1,14 +1,24 @@
 //! Tests the decision for one key. The restore goes back to 50, and began at 100.
 use super::*;
 use crate::operations::restore::key_history::Times;
-use storage_model::version::{Birth, Hlc, Origin, VersionId, VersionKind};
+use storage_model::version::{Birth, Hlc, MadeBy, Origin, Stamp, Tags, VersionId, VersionKind};
 use storage_object::recovery_window::Stored;
 
 const TIMES: Times = Times { to: 50, began_at: 100 };
 const NOW: u64 = 200;
 
 /// Parses `CONTENT@WRITTEN` or `CONTENT@WRITTEN-REMOVED`. The content `x` is a delete marker, and `lost` has no data.
+/// The suffix `<TIME` makes it a restored copy of the version that was written then.
 fn entry(text: &str) -> Entry {
+    if let Some((text, original)) = text.split_once('<') {
+        let (mut copy, original) = (entry(text), entry(&format!("a@{original}")));
+        let birth = copy.version.birth.as_mut().unwrap();
+        birth.made_by = MadeBy::COPY;
+        birth.set_restored_from(original.source_id());
+        birth.keep_date_of(original.version.birth.as_ref().unwrap());
+        return copy;
+    }
+
     let (content, times) = text.split_once('@').unwrap();
     let mut times = times.split('-').map(|time| time.parse::<u64>().unwrap());
     let written = times.next().unwrap();
@@ -34,6 +44,24 @@ fn expiry(object: &Entry, due: u64, stored: u64) -> Entry {
     Entry { version, ..entry(&format!("x@{stored}")) }
 }
 
+/// Returns the object with the tags that a restore sets at `time`, before it removes the markers above it.
+fn renewed(text: &str, time: u64) -> Entry {
+    let mut object = entry(text);
+    let stamp = Stamp::new(Hlc::from_millis(time), Origin::new("fra"));
+    object.version.tags = Some(Tags::renewing(stamp, Default::default()));
+    object
+}
+
+/// Returns the copy that a restore has inserted at 110, at the place of the version that was written at `place`.
+fn reinserted(content: &str, place: u64) -> Entry {
+    let mut copy = entry(&format!("{content}@110<{place}"));
+    let birth = copy.version.birth.as_mut().unwrap();
+    birth.order.hlc = Hlc::from_millis(place).next();
+    birth.set_reinserted_at(Hlc::from_millis(110));
+    birth.set_visible_at(110);
+    copy
+}
+
 fn fold(oldest_first: impl DoubleEndedIterator<Item = Entry>) -> KeyHistory {
     let mut history = KeyHistory::default();
     oldest_first.rev().for_each(|entry| history.add(&entry, TIMES));
@@ -50,12 +78,22 @@ fn outcome(history: &KeyHistory, only_undeletes: bool) -> String {
 
 fn outcome_of(history: &KeyHistory, scope: Scope, pass: Pass) -> String {
     let content = |version: Version| version.birth.unwrap().etag;
-    match decide(history, history, scope, pass, NOW).step {
+    match decide(history, history, scope, pass, NOW, false).step {
         Step::Write(Write { is_done: true, .. }) => "done".into(),
-        Step::Write(Write { earlier, source, .. }) => {
-            Vec::from_iter(earlier.into_iter().map(content).chain([source.map_or("x".into(), content)])).join(" ")
+        Step::Write(Write { earlier, source, is_current_right, .. }) => {
+            let current = (!is_current_right).then(|| source.map_or("x".into(), content));
+            Vec::from_iter(current.into_iter().chain(earlier.into_iter().map(content))).join(" ")
         }
         other => format!("{other:?}"),
+    }
+}
+
+/// Returns the write for a key whose markers may be removed.
+#[track_caller]
+fn write_of(history: &KeyHistory, pass: Pass) -> Write {
+    match decide(history, history, Scope::Current, pass, NOW, true).step {
+        Step::Write(write) => write,
+        other => panic!("{other:?}"),
     }
 }
 
@@ -106,9 +144,54 @@ fn a_key_with_a_future_date_is_listed_instead_of_deleted() {
 
 #[test]
 fn a_repeated_run_writes_nothing_twice_and_keeps_later_work() {
-    check(&[("a@10 b@60 a@70", "Keep"), ("a@10 b@60 a@110", "done"), ("a@60 x@110", "done")]);
+    check(&[("a@10 b@60 a@70<10", "Keep"), ("a@10 b@60 a@110<10", "done"), ("a@60 x@110", "done")]);
     check(&[("a@10 b@60 a@110 c@120", "Skip(Changed)"), ("a@110", "Skip(Changed)"), ("a@10-110", "Skip(Changed)")]);
     check(&[("a@10 x@60 a@110 x@120", "Skip(Changed)"), ("a@10-60 a@110-120", "Skip(Changed)")]);
+}
+
+#[test]
+fn the_same_content_under_another_date_differs() {
+    check(&[("a@10 a@70", "a"), ("a@10 a@20 a@70<10", "a"), ("a@10 a@20<10 a@70<10", "Keep")]);
+
+    let mut undated = entry("a@70");
+    undated.version.birth.as_mut().unwrap().set_restored_from(entry("a@10").source_id());
+    assert_eq!(outcome(&fold([entry("a@10"), undated].into_iter()), false), "Keep");
+}
+
+#[test]
+fn an_object_keeps_its_id_if_only_markers_hide_it() {
+    for (text, method) in [
+        ("a@10 x@60", Method::RemoveMarkers),
+        ("a@10 x@60 b@65-66 x@70", Method::RemoveMarkers),
+        ("a@10 b@60 x@70", Method::Add),
+        ("old@5 a@10-70 x@60", Method::Add),
+    ] {
+        let write = write_of(&history(text), Pass::First);
+        assert_eq!((write.method, write.keeps_version_id()), (method, method != Method::Add), "{text}");
+    }
+
+    let mut cover = entry("x@60");
+    cover.version.birth.as_mut().unwrap().set_cover();
+    assert_eq!(write_of(&fold([entry("a@10"), cover].into_iter()), Pass::First).method, Method::Add);
+    assert!(write_of(&history("a@60"), Pass::First).keeps_version_id(), "a delete changes no ID");
+}
+
+#[test]
+fn a_resumed_restore_knows_the_markers_that_it_has_removed() {
+    let state = |above: &str, pass| {
+        let entries = [renewed("a@10", 110)].into_iter().chain(above.split_whitespace().map(entry));
+        let write = write_of(&fold(entries), pass);
+        (write.method, write.effect, write.is_done)
+    };
+    assert_eq!(state("x@60-111 x@70", Pass::First), (Method::RemoveMarkers, Effect::Undeletes, false));
+    assert_eq!(state("x@60-111 x@70-112", Pass::First), (Method::RemoveMarkers, Effect::Undeletes, true));
+
+    // A peer has returned with a write that the removed marker would have hidden.
+    let again = Pass::Again { written_at: 120 };
+    assert_eq!(state("bad@55 x@60-111", again), (Method::Add, Effect::Undeletes, false));
+
+    let deleted_again = fold([renewed("a@10", 110), entry("x@60-111"), entry("x@120")].into_iter());
+    assert_eq!(outcome(&deleted_again, false), "Skip(Changed)");
 }
 
 #[test]
@@ -145,12 +228,15 @@ fn a_second_pass_undoes_only_what_arrived_late() {
 #[test]
 fn the_comparison_finds_what_is_not_as_it_was_but_accepts_a_later_expiry() {
     let differs = |history: KeyHistory| {
-        decide(&history, &history, Scope::Current, Pass::Compare { written_at: 120 }, NOW).step.difference().is_some()
+        decide(&history, &history, Scope::Current, Pass::Compare { written_at: 120 }, NOW, true)
+            .step
+            .difference()
+            .is_some()
     };
-    for text in ["a@10", "a@10 b@60 a@110", "a@60 x@110"] {
+    for text in ["a@10", "a@10 b@60 a@110<10", "a@60 x@110"] {
         assert!(!differs(history(text)), "{text}");
     }
-    for text in ["a@10 b@60", "a@10 b@60 a@110 rival@115", "a@10 x@115", "a@60"] {
+    for text in ["a@10 b@60", "a@10 b@60 a@110", "a@10 b@60 a@110<10 rival@115", "a@10 x@115", "a@60"] {
         assert!(differs(history(text)), "{text}");
     }
 
@@ -162,15 +248,28 @@ fn the_comparison_finds_what_is_not_as_it_was_but_accepts_a_later_expiry() {
 fn earlier_versions_come_back_once_and_below_the_current_one() {
     let outcome = |history: &KeyHistory| outcome_of(history, Scope::Versions, Pass::First);
     let purged = history("old@1-5 a@10-60 b@20 lost@25-60 c@30-60 d@40");
-    assert_eq!(outcome(&purged), "a c d");
-    assert_eq!(outcome(&history("a@10-60 x@20")), "a x");
+    assert_eq!(outcome(&purged), "a c");
+    for (text, expected) in [
+        ("a@10-60 b@20-60 c@30-60", "c a b"),
+        ("a@10-60 x@20", "a"),
+        ("a@10-60 x@20-60", "x a"),
+        ("x@5 a@10-60 x@20-60", "x a"),
+    ] {
+        assert_eq!(outcome(&history(text)), expected, "{text}");
+    }
+    assert_eq!(outcome(&fold([entry("a@10-60"), expiry(&entry("a@10"), 20, 20)].into_iter())), "x a");
 
-    let left_out = |scope| decide(&purged, &purged, scope, Pass::First, NOW).versions_left_out;
+    let left_out = |scope| decide(&purged, &purged, scope, Pass::First, NOW, true).versions_left_out;
     assert_eq!([Scope::Current, Scope::Versions].map(left_out), [3, 1]);
 
-    let mut copy = entry("a@70");
-    copy.version.birth.as_mut().unwrap().set_restored_from(entry("a@10").source_id());
-    assert_eq!(outcome(&fold([entry("a@10-60"), entry("b@20"), copy, entry("b@80")].into_iter())), "Keep");
+    // A restore that was interrupted goes on with the versions that are left, wherever its copies sort beside their originals.
+    let (original, copy) = (entry("a@10-60"), reinserted("a", 10));
+    for pair in [[original.clone(), copy.clone()], [copy, original]] {
+        let with = |above: &str| fold(pair.clone().into_iter().chain(above.split_whitespace().map(entry)));
+        assert_eq!(outcome(&with("b@20-60 c@30-60 c@105<30")), "b");
+        assert_eq!(outcome(&with("b@20")), "Keep");
+        assert_eq!(outcome(&with("b@20 late@70")), "b");
+    }
 }
 
 #[test]
