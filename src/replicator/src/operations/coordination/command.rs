@@ -30,7 +30,8 @@ impl Hazards {
     fn obstacle(self, how: RoleMove) -> Option<&'static str> {
         match how {
             _ if self.has_lost_data => Some(
-                "this site has lost data; wait until it has resynced, or accept the loss with `isthmus failover confirm`",
+                "this site has lost data; wait until it has resynced, or accept the loss with \
+                 `isthmus failover confirm --accept-incomplete`",
             ),
             RoleMove::HandOver if self.cannot_send => Some(
                 "the peer needs all writes first, but the link is suspended or blocked, or has parked versions or held deletes",
