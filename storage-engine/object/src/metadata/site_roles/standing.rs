@@ -28,7 +28,7 @@ impl Saved {
         let own = self.in_force();
         let is_only_active = own.term.active.as_ref() == Some(&own.site);
         let was_only_active = is_only_active && at_millis >= self.local.active_since.unwrap_or(own.term.at);
-        if was_only_active && !self.may_lack(false) {
+        if was_only_active && !self.is_behind() {
             return Standing::OnlyWriter;
         }
 
