@@ -148,6 +148,12 @@ impl SiteChannel {
         self.peers.connection(peer).is_ok()
     }
 
+    /// Returns how many milliseconds a connected peer's clock is ahead of `now_millis`, and the round trip of the last ping.
+    pub fn clock_offset(&self, peer: &str, now_millis: u64) -> Option<(i64, Duration)> {
+        let connection = self.peers.connection(peer).ok()?;
+        connection.clock_offset_millis(now_millis).zip(connection.rtt())
+    }
+
     /// Whether the peer's store is known to lack a capability. The peer need not be connected.
     pub fn lacks(&self, peer: &str, capability: Capability) -> bool {
         self.peers.store_lacks(peer).contains(&capability)

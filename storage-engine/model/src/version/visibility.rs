@@ -77,6 +77,11 @@ impl Birth {
         note_wall_clock(&mut self.unknown, self.order.hlc, wall_millis);
     }
 
+    /// Makes the version count from its date.
+    pub fn clear_visible_at(&mut self) {
+        _ = self.unknown.take::<u64>(VISIBLE_AT);
+    }
+
     /// Records or removes what the writer's clients read before this version.
     pub fn set_succession(&mut self, succession: Option<&Succession>) {
         match succession {
@@ -123,6 +128,9 @@ mod tests {
         assert_eq!(birth.visible_at(), Some(5_000));
         birth.note_wall_clock(29_990);
         assert_eq!(birth, plain, "a copy does not inherit the time");
+        birth.note_wall_clock(5_000);
+        birth.clear_visible_at();
+        assert_eq!(birth, plain);
 
         let mut stamp = Stamp::new(Hlc::from_millis(30_000), Origin::new("fra"));
         assert_eq!(stamp.visible_millis(), 30_000);

@@ -148,8 +148,15 @@ impl Contact {
         let request = Request { wants_mark, wants_uncopied, joined_at, digest, mark: None, instance, process };
         let asked_at = sender.status.clock.now_millis();
         let response: Response = channel.call(&self.peer, TOPIC, &request, PEER_TIMEOUT).await?;
-        if let Some(peer_millis) = response.now_millis {
-            let reading = Reading { asked_at, peer_millis, answered_at: sender.status.clock.now_millis() };
+        let answered_at = sender.status.clock.now_millis();
+        let reading = match response.now_millis {
+            Some(peer_millis) => Some(Reading { asked_at, peer_millis, answered_at }),
+            // Release 0.4.0 tells its time only in the answer to a ping.
+            None => channel
+                .clock_offset(&self.peer, answered_at)
+                .map(|(ahead, round_trip)| Reading::of_ping(answered_at, ahead, round_trip.as_millis() as u64)),
+        };
+        if let Some(reading) = reading {
             self.note_clock(receipts, reading).await;
         }
         self.heard.lock().sees_duplicate = response.sees_duplicate;

@@ -16,6 +16,14 @@ pub(super) struct Reading {
     pub answered_at: u64,
 }
 
+impl Reading {
+    /// Returns the reading that a ping amounts to, if it had ended now.
+    pub fn of_ping(now: u64, ahead_millis: i64, round_trip_millis: u64) -> Reading {
+        let peer_millis = now.saturating_sub(round_trip_millis / 2).saturating_add_signed(ahead_millis);
+        Reading { asked_at: now.saturating_sub(round_trip_millis), peer_millis, answered_at: now }
+    }
+}
+
 /// What the store has been told about one peer's clock.
 #[derive(Default)]
 pub(super) struct Offset {
@@ -60,6 +68,13 @@ mod tests {
     #[test]
     fn a_slow_answer_proves_no_offset() {
         assert_eq!([100_000, 104_000].map(|peer| change(0, peer, 104_000)), [None; 2]);
+    }
+
+    #[test]
+    fn a_ping_proves_only_an_offset_that_its_round_trip_does_not_explain() {
+        let offset = Offset { ahead_millis: Some(0), measured_at: 99_000 };
+        let found = |ahead, round_trip| offset.change(Reading::of_ping(100_000, ahead, round_trip)).map(|it| it.0);
+        assert_eq!([found(-25_000, 20), found(400, 900)], [Some(-25_000), None]);
     }
 
     #[test]

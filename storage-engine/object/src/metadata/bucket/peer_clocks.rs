@@ -69,6 +69,9 @@ impl Buckets {
             return Ok(());
         }
 
+        // The offset can move a version into a span of time in which listings skip its key.
+        self.system.sets.skipped.clear();
+
         // A write that fails or is dropped has an unknown outcome, and leaves the cache empty.
         *cached = None;
         let fields =
@@ -76,9 +79,6 @@ impl Buckets {
         let content = DocumentContent { fields, ..Default::default() };
         Box::pin(self.system.put_document(KEY, &content)).await?;
         *cached = Some(Arc::new(clocks));
-
-        // The offset can move a version into a span of time in which listings skip its key.
-        self.system.sets.skipped.clear();
         Ok(())
     }
 

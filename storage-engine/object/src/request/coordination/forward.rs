@@ -44,12 +44,17 @@ impl Coordinator {
         self: &Arc<Self>,
         bucket: &Bucket,
         (policy, scope): (&Policy, &Scope),
-        (version, data): (Version, BlobSet),
+        (mut version, data): (Version, BlobSet),
         conditions: &Conditions,
         traceparent: Option<String>,
     ) -> Result<Version, Error> {
         if bucket.versioning != Versioning::Enabled {
             return Err(Error::Replication("the bucket has a deciding site, but versioning is not enabled".into()));
+        }
+
+        // The deciding site becomes the version's origin, so a time by this site's clock would be corrected by the wrong offset.
+        if let Some(birth) = &mut version.birth {
+            birth.clear_visible_at();
         }
         let candidate = Candidate { version, data, traceparent };
         let deadline = Instant::now() + HANDOVER_TIMEOUT;

@@ -170,7 +170,12 @@ impl Reading {
                 self.successors = Successors::default();
             }
 
-            let arrived = entry.stored.map(Stored::millis).or(entry.removed_millis).unwrap_or(0);
+            let arrived = match entry.stored {
+                Some(Stored::At(millis)) => millis,
+                // The offset during a move to another pool says nothing about the version.
+                Some(Stored::By(millis)) => millis.min(entry.date()),
+                None => entry.removed_millis.unwrap_or(0),
+            };
             let ahead = entry.order().map_or(0, |order| self.clocks.ahead_millis(order.origin.as_str(), arrived));
             entry.timing.ahead_millis = ahead;
             self.successors.pass(entry);

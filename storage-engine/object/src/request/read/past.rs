@@ -149,6 +149,11 @@ impl PastBucket {
         Ok(PastVersion { opened, has_data, is_certain: is_certain && self.is_final })
     }
 
+    /// Whether no offset of a peer's clock has changed since the view was opened.
+    pub(super) async fn has_present_clocks(&self) -> Result<bool, Error> {
+        Ok(Arc::ptr_eq(&self.clocks, &self.reader.buckets.peer_clocks().await?))
+    }
+
     /// Returns the buckets whose records are the history, in the order in which they must be read.
     pub(super) fn sources(&self) -> Vec<BucketId> {
         self.current.iter().map(|it| it.id).chain([BucketId::shadow_of(&self.bucket.name)]).collect()

@@ -136,7 +136,9 @@ impl PastBucket {
             passed.push((key.as_str(), hidden));
         }
 
-        if let Some(watch) = watch {
+        // A new offset drops the ranges, and a listing that began before it must not bring them back.
+        let has_present_clocks = self.has_present_clocks().await?;
+        if has_present_clocks && let Some(watch) = watch {
             let mut runs = deleted::runs(&passed, &skipped);
             if is_slow {
                 runs.push(deleted::leading_gap(&passed, through.as_deref(), &skipped, prefix));
