@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// The field of a [`Birth`] or a [`Stamp`] with its writer's wall clock.
 const VISIBLE_AT: u32 = 21;
-/// The field of a [`Birth`] with its [`Succession`].
+/// The field of a [`Birth`], or of the [`Stamp`] of tags, with its [`Succession`].
 const SUCCESSION: u32 = 22;
 /// A date that is at most this far ahead of the wall clock stands for it, so that ordinary writes need no field.
 const LEAD_MILLIS_MAX: u64 = 50;
@@ -53,6 +53,13 @@ fn visible_at(fields: &Fields) -> Option<u64> {
     fields.clone().take(VISIBLE_AT).ok()?
 }
 
+fn succession(fields: &Fields) -> Option<Succession> {
+    if fields.is_empty() {
+        return None;
+    }
+    Succession::from_fields(fields.clone().take_fields(SUCCESSION).ok()??).ok()
+}
+
 /// Records the wall clock if `date` is noticeably ahead of it, and removes any other time.
 fn note_wall_clock(fields: &mut Fields, date: Hlc, wall_millis: u64) {
     _ = fields.take::<u64>(VISIBLE_AT);
@@ -92,10 +99,7 @@ impl Birth {
 
     /// Returns what the writer's clients read before this version, if it was written during an outage.
     pub fn succession(&self) -> Option<Succession> {
-        if self.unknown.is_empty() {
-            return None;
-        }
-        Succession::from_fields(self.unknown.clone().take_fields(SUCCESSION).ok()??).ok()
+        succession(&self.unknown)
     }
 }
 
@@ -103,6 +107,16 @@ impl Stamp {
     /// Makes a change that is dated now count from its writer's wall clock.
     pub fn note_wall_clock(&mut self, wall_millis: u64) {
         note_wall_clock(&mut self.unknown, self.hlc, wall_millis);
+    }
+
+    /// Records which tags the writer's clients read before those with this stamp.
+    pub fn set_succession(&mut self, succession: &Succession) {
+        self.unknown.put_fields(SUCCESSION, &succession.to_fields());
+    }
+
+    /// Returns which tags the writer's clients read before those with this stamp, if these were set during an outage.
+    pub fn succession(&self) -> Option<Succession> {
+        succession(&self.unknown)
     }
 
     /// Returns from when clients could see the change, in Unix milliseconds by its writer's clock.
@@ -144,6 +158,10 @@ mod tests {
         let succession = Succession { lost, seen: Some(order(10)), seen_tags: Hlc::from_millis(15) };
         let mut birth = Birth::blank(order(30), VersionKind::DeleteMarker);
         birth.set_succession(Some(&succession));
+
+        let mut stamp = Stamp::new(Hlc::from_millis(30), Origin::new("fra"));
+        stamp.set_succession(&succession);
+        assert_eq!(Stamp::from_fields(stamp.to_fields()).unwrap().succession().as_ref(), Some(&succession));
 
         let version = Version { birth: Some(birth), ..Version::blank("key", order(30).version_id) };
         let mut read = Version::from_bytes(&version.to_bytes()).unwrap().birth.unwrap();

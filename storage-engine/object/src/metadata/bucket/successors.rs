@@ -3,7 +3,7 @@
 //! Each version that the active site writes during an outage, a cover or a client's, is a *successor*: its [`Succession`] says what
 //! clients read until then. A late write that could be current has a successor above it, at every site that serves it. So the
 //! versions alone tell what the active site served, whatever has become of the incident.
-use super::past::{Entry, Span};
+use super::past::{EarlierTags, Entry, Span};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_model::version::{Hlc, Order, Succession};
@@ -51,7 +51,9 @@ impl Successors {
                     successor.hide(entry);
                 }
             }
-            self.0.retain(|it| it.seen < here);
+
+            // A version that a restore has brought back shares its place with the original, which may come next.
+            self.0.retain(|it| it.seen <= here);
         }
 
         // The newest ones hide for longest, and the oldest one knows most about the versions below it.
@@ -60,6 +62,16 @@ impl Successors {
             self.0.push(next);
         }
     }
+}
+
+/// Lets the tags with the date `seen_tags` count again from a failover on, instead of the late ones that followed them. `kept`
+/// has the earlier tags of one version. The first set that has a time counts, and it begins with the last of those late ones.
+pub(crate) fn hide_late_tags(kept: &mut Vec<EarlierTags>, seen_tags: Hlc, forced_at: u64) {
+    let seen = kept.iter().rfind(|it| it.replaced_by > seen_tags.bits());
+    let Some((seen, last)) = seen.zip(kept.first()) else { return };
+    let (since_millis, until_millis) = (forced_at.max(seen.until_millis), last.until_millis);
+    let served = EarlierTags { since_millis, until_millis, replaced_by: 0, set: seen.set.clone() };
+    kept.insert(0, served);
 }
 
 impl Successor {
@@ -114,7 +126,15 @@ impl Successor {
         let seen_tags = Hlc::from_bits(self.seen_tags);
         let unseen = entry.version.tags.as_ref().map(|tags| &tags.stamp).filter(|stamp| stamp.hlc > seen_tags);
         if let Some(since) = self.lost_since(unseen.map(|stamp| stamp.origin.as_str())) {
-            let as_of = entry.tags_began_at(seen_tags).unwrap_or(seen_tags.millis()).max(entry.written_at());
+            let began = entry.tags_began_at(seen_tags);
+
+            // A site that had the late tags first has not kept those that a client set during the outage.
+            let is_from_outage = seen_tags.millis() >= since && entry.order().is_some_and(|it| seen_tags > it.hlc);
+            if began.is_none() && is_from_outage {
+                entry.timing.doubtful = Some(Span { since, until: self.added_at }.joined(entry.timing.doubtful));
+            }
+
+            let as_of = began.unwrap_or(seen_tags.millis()).max(entry.written_at());
             entry.timing.tags_as_of.get_or_insert((Span { since: since.max(as_of), until: self.added_at }, as_of));
         }
     }
@@ -140,7 +160,6 @@ impl Successor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::bucket::past::EarlierTags;
     use storage_model::version::{Birth, Origin, Stamp, Tags, Version, VersionId, VersionKind};
 
     /// When the failover from `fra` to `ams` was forced.
@@ -219,6 +238,51 @@ mod tests {
         let [_, old] = corrected([successor(90, Some(&old)), old]);
         let count = |time| old.at(time).map(|past| (past.entry.version.tags.unwrap().set.len(), past.is_certain));
         assert_eq!([39, 40, 50, 89].map(count), [0, 1, 0, 0].map(|tags| Some((tags, true))));
+    }
+
+    #[test]
+    fn a_version_that_was_brought_back_leaves_the_past_of_its_original() {
+        let old = object("ams", 10);
+        let mut copy = old.clone();
+        copy.version.birth.as_mut().unwrap().set_visible_at(200);
+
+        let all = corrected([successor(90, Some(&old)), copy, removed(old, "fra", 40)]);
+        assert_eq!(current(&all, [39, 40, 60]), [10, 0, 10]);
+    }
+
+    /// Returns an object whose first tags, an empty set, were replaced at 60 by two late ones.
+    fn with_late_tags() -> Entry {
+        let mut old = object("fra", 10);
+        let stamp = Stamp::new(Hlc::from_millis(60), Origin::new("fra"));
+        let replaced_by = stamp.hlc.bits();
+        old.earlier_tags.push(EarlierTags { since_millis: 0, until_millis: 60, replaced_by, set: BTreeMap::new() });
+        old.version.tags = Some(Tags::new(stamp, ["a", "b"].map(|name| (name.to_owned(), String::new())).into()));
+        old
+    }
+
+    #[test]
+    fn late_tags_that_a_client_has_replaced_never_counted() {
+        let mut old = with_late_tags();
+        let stamp = Stamp::new(Hlc::from_millis(70), Origin::new("ams"));
+        let replaced_by = stamp.hlc.bits();
+        let late = old.version.tags.replace(Tags::new(stamp, [("c".to_owned(), String::new())].into())).unwrap();
+        old.earlier_tags.insert(0, EarlierTags { since_millis: 60, until_millis: 70, replaced_by, set: late.set });
+
+        hide_late_tags(&mut old.earlier_tags, Hlc::ZERO, FORCED);
+        let count = |time| old.at(time).map(|past| (past.entry.version.tags.unwrap().set.len(), past.is_certain));
+        assert_eq!([59, 60, 69, 70].map(count), [0, 0, 0, 1].map(|tags| Some((tags, true))));
+    }
+
+    #[test]
+    fn tags_that_lost_against_late_ones_leave_a_doubt() {
+        let old = with_late_tags();
+        let mut cover = successor(90, Some(&old));
+        let birth = cover.version.birth.as_mut().unwrap();
+        let succession = Succession { seen_tags: Hlc::from_millis(55), ..birth.succession().unwrap() };
+        birth.set_succession(Some(&succession));
+
+        let [_, old] = corrected([cover, old]);
+        assert_eq!([49, 57, 89].map(|time| old.at(time).unwrap().is_certain), [true, false, false]);
     }
 
     #[test]

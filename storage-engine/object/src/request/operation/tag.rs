@@ -3,7 +3,7 @@ use super::Operations;
 use crate::Error;
 use crate::request::coordination::{Admitted, Change, Expected};
 use std::collections::BTreeMap;
-use storage_model::version::{AccessList, Stamp, Tags, Version, VersionId};
+use storage_model::version::{AccessList, Hlc, Stamp, Tags, Version, VersionId};
 
 /// The maximum number of attempts to change a null version that is being written concurrently.
 const RACES_MAX: usize = 16;
@@ -83,7 +83,11 @@ impl Operations {
         for _ in 0..RACES_MAX {
             let opened = self.reader.open(name, key, version).await?;
             let id = opened.record.id();
-            let stamp = self.writer.visible_stamp(self.sets.clock.stamp(opened.version().max_hlc()));
+            let (held, is_of_tags) = (opened.version(), matches!(change, Change::Tags));
+            let stamp_at = |hlc: Hlc| {
+                if is_of_tags { self.stamp_of_tags(name, held, hlc) } else { self.writer.visible_stamp(hlc) }
+            };
+            let stamp = stamp_at(self.sets.clock.stamp(held.max_hlc()));
             // With the new tags, the version may match another replication rule.
             let mut changed = opened.version().clone();
             set(stamp.clone(), &mut changed);
@@ -98,7 +102,7 @@ impl Operations {
                 Box::pin(self.writer.keep_tags(&bucket, opened.version(), &tags.stamp)).await?;
             }
             let done = if id.is_null() {
-                let change = |hlc, version: &mut Version| set(self.writer.visible_stamp(hlc), version);
+                let change = |hlc, version: &mut Version| set(stamp_at(hlc), version);
                 self.writer.rewrite_null(&bucket, &opened.record, &change, traceparent.clone()).await?
             } else {
                 self.writer.join(bucket.id, version.clone(), opened.version(), traceparent.clone()).await?;

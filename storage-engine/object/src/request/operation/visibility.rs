@@ -2,7 +2,7 @@
 use super::Operations;
 use crate::{Bucket, Error};
 use storage_core::clock::SKEW_MAX_MILLIS;
-use storage_model::version::{Birth, Hlc, Order, Succession, Version, VersionKind};
+use storage_model::version::{Birth, Hlc, Order, Stamp, Succession, Version, VersionKind};
 use storage_model::wire::Fields;
 
 impl Operations {
@@ -27,6 +27,17 @@ impl Operations {
             Ok(Some(Succession { lost, seen, seen_tags }))
         });
         read.await
+    }
+
+    /// Creates the stamp of new tags for a version that clients have read as `held`.
+    pub(super) fn stamp_of_tags(&self, bucket: &str, held: &Version, hlc: Hlc) -> Stamp {
+        let mut stamp = self.writer.visible_stamp(hlc);
+        let lost = self.coordinator.site_roles.lost_sites(bucket);
+        if !lost.is_empty() {
+            let seen_tags = held.tags.as_ref().map_or(Hlc::ZERO, |tags| tags.stamp.hlc);
+            stamp.set_succession(&Succession { lost, seen: None, seen_tags });
+        }
+        stamp
     }
 
     /// Returns the fields that [`Self::with_visibility`] would add to a version which is dated now.

@@ -4,10 +4,11 @@
 use super::VersionWriter;
 use crate::metadata::bucket::kept::{Kept, kept_ids, tags_id};
 use crate::metadata::bucket::past::{EarlierTags, Entry};
+use crate::metadata::bucket::successors::hide_late_tags;
 use crate::set::blob::BlobSet;
 use crate::{Bucket, Error};
 use storage_model::record::BucketId;
-use storage_model::version::{Stamp, Version};
+use storage_model::version::{Hlc, Stamp, Version};
 
 /// The most tag sets that are kept for one version. The history says that earlier ones are unknown.
 const TAG_SETS_MAX: usize = 32;
@@ -62,6 +63,9 @@ impl VersionWriter {
                 all[0].since_millis = began;
             }
             all.extend(earlier.earlier_tags);
+            if let Some((seen_tags, forced_at)) = self.late_tags(held, next).await? {
+                hide_late_tags(all, seen_tags, forced_at);
+            }
             all.retain(|it| it.until_millis >= needed_from);
             all.truncate(TAG_SETS_MAX);
             return self.change_kept(&record, |id, stamp| kept.to_change(id, stamp)).await;
@@ -69,5 +73,17 @@ impl VersionWriter {
 
         // All of its IDs were freed just now. The history then says that the tags are unknown.
         Ok(())
+    }
+
+    /// If `next` shows that the tags of `held` are a late write, returns the date of those that clients read instead, and the
+    /// local time of the failover.
+    async fn late_tags(&self, held: &Version, next: &Stamp) -> Result<Option<(Hlc, u64)>, Error> {
+        let Some((succession, tags)) = next.succession().zip(held.tags.as_ref()) else { return Ok(None) };
+        let Some(&forced_at) = succession.lost.get(tags.stamp.origin.as_str()) else { return Ok(None) };
+        if tags.stamp.hlc <= succession.seen_tags {
+            return Ok(None);
+        }
+        let failover = Stamp::new(Hlc::from_millis(forced_at), next.origin.clone());
+        Ok(Some((succession.seen_tags, self.local_millis(&failover).await?)))
     }
 }
