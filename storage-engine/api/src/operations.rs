@@ -290,7 +290,7 @@ operations! {
             send: Repeated(BRIEF),
             run: {
                 let mut waits = objects.lifecycles.take_receipts(&receipts);
-                waits.extend(objects.reader.take_horizons(&receipts));
+                waits.extend(Box::pin(objects.reader.take_horizons(&receipts)).await);
                 Ok(Some(waits))
             },
         }

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 /// The operation of the private API that passes [`Receipts`] to the store, and returns its [`Waits`].
 pub const OPERATION: &str = "LifecycleSources";
 /// The suffix of a bucket name with which the store asks on behalf of views. They need only the changes to objects. A replicator
-/// of release 0.4.0 finds no sources for such a name.
+/// of release 0.4.0 finds no sources for such a name. A later one always sends a receipt for the suffix alone, which holds for
+/// every bucket.
 pub const OF_VIEW: &str = "@view";
 /// The time for a link that has just reconnected to send the bucket's rules, which are not part of its backlog.
 const RULES_MILLIS: u64 = 5_000;

@@ -20,6 +20,7 @@ pub(crate) mod past;
 pub(crate) mod peer_clocks;
 mod shadow;
 pub mod sharing;
+mod site_horizon;
 pub mod state;
 pub(crate) mod successors;
 pub mod team;

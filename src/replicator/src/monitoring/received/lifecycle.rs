@@ -114,7 +114,7 @@ impl LifecycleSources {
     /// Finds out what the site has received of the buckets that wait, and renews the conditions.
     async fn receipts(&self, waits: &Waits) -> sources::Receipts {
         let (mut all, mut due) = (Vec::new(), HashSet::new());
-        let mut receipts = sources::Receipts::new();
+        let mut receipts = sources::Receipts::from([(sources::OF_VIEW.to_owned(), self.horizon_of_site())]);
         for (bucket, wait) in waits {
             if let Some(viewed) = bucket.strip_suffix(sources::OF_VIEW) {
                 let lowest = self.writers(viewed).iter().filter_map(|writer| self.horizon(writer, viewed)).min();
@@ -232,6 +232,26 @@ impl LifecycleSources {
         objects_until(figure.as_ref().map(|it| &it.table), bucket, is_bound, writer.is_two_way)
     }
 
+    /// Returns a local time before which no peer can change the past of any bucket.
+    fn horizon_of_site(&self) -> Receipt {
+        let sites: Vec<String> = {
+            let set = self.received.sender.status.rules.borrow();
+            set.peers.values().map(|doc| doc.site_id.clone()).collect()
+        };
+        let horizon = |site: &String| {
+            let figure = self.received.figures.get(site);
+            let until = all_objects_until(figure.as_ref().map(|it| &it.table))?;
+            Some(self.local_time(site, until))
+        };
+        sites.iter().filter_map(horizon).min().map_or(Receipt::NoSources, Receipt::Until)
+    }
+
+    /// Converts a time by a peer's clock. An unknown one, which is 0, stays unknown.
+    fn local_time(&self, site: &str, millis: u64) -> u64 {
+        let ahead_millis = if millis == 0 { 0 } else { self.received.ahead_millis(site) };
+        millis.saturating_add_signed(ahead_millis.saturating_neg())
+    }
+
     /// Returns the local time before which a peer can no longer change the past of a bucket, or `None` if it cannot at all.
     fn horizon(&self, writer: &Writer, bucket: &str) -> Option<u64> {
         let site = &writer.site;
@@ -249,8 +269,7 @@ impl LifecycleSources {
         if self.received.sender.refill.outages.find(bucket, is_idle_standby).is_some() {
             return None;
         }
-        let ahead_millis = if until == 0 { 0 } else { self.received.ahead_millis(site) };
-        Some(until.saturating_add_signed(ahead_millis.saturating_neg()))
+        Some(self.local_time(site, until))
     }
 
     /// Returns until when this site has a peer's changes to a bucket and its rules, or `None` if the peer is no source.
@@ -309,6 +328,13 @@ fn objects_until(table: Option<&Table>, bucket: &str, is_bound: bool, is_two_way
     }
 }
 
+/// Like [`objects_until`], but for all buckets at once.
+fn all_objects_until(table: Option<&Table>) -> Option<u64> {
+    let Some(table) = table else { return Some(0) };
+    let sends_nothing = table.buckets.is_empty() && table.listed_at.is_none();
+    (!sends_nothing).then(|| table.until(|_| true).unwrap_or(0))
+}
+
 impl Holdup {
     fn condition(&self, peer: &str, is_full: bool) -> Condition {
         let remove = format!("isthmus peer remove {}", shell_word(peer));
@@ -343,6 +369,15 @@ mod tests {
         assert_eq!(until(Some((None, Cause::Pending))), Some(0));
         assert_eq!(until(Some((Some(30), Cause::Disconnected))), Some(0));
         assert_eq!(until(Some((None, Cause::Conflict))), None);
+    }
+
+    #[test]
+    fn the_time_of_all_buckets_is_that_of_the_slowest() {
+        let until = |behind| all_objects_until(Some(&table(behind)));
+        assert_eq!(until(None), Some(20), "a bucket may have been shared since the list was made");
+        assert_eq!(until(Some((Some(10), Cause::Parked))), Some(10));
+        assert_eq!(until(Some((None, Cause::Backfill))), Some(0));
+        assert_eq!([all_objects_until(None), all_objects_until(Some(&Table::default()))], [Some(0), None]);
     }
 
     #[test]

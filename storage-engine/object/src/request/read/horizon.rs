@@ -1,7 +1,8 @@
 //! Holds a view back until this site knows all changes from before its time, so that an answer never changes.
 //!
 //! A bucket's *horizon* is the time until which the site has the changes of its sources. Only the replicator knows it. The store
-//! asks for it as it does for a lifecycle scan, for as long as the bucket's views are in use.
+//! asks for it as it does for a lifecycle scan, for as long as the bucket's views are in use. Most views need only the horizon of
+//! the whole site, which the store always has.
 use super::Reader;
 use super::past::PastBucket;
 use crate::Error;
@@ -48,31 +49,18 @@ impl Horizons {
         let mut waits = Waits::new();
         for (bucket, horizon) in all.iter_mut() {
             let name = format!("{bucket}{OF_VIEW}");
-            let until = receipts.get(&name).map(|receipt| match receipt {
-                Receipt::NoSources => now_millis,
-                Receipt::Until(until) => now_millis.min(*until),
-            });
+            let until = receipts.get(&name).map(|receipt| horizon_in(*receipt, now_millis));
             horizon.until_millis = horizon.until_millis.max(until);
             waits.insert(name, Wait::new(now_millis));
         }
         waits
     }
+}
 
-    /// Waits briefly until a bucket's horizon has passed a time.
-    async fn pass(&self, bucket: &str, at_millis: u64) -> Result<(), Error> {
-        let deadline = Instant::now() + HOLD_MAX;
-        loop {
-            let until = self.ask(bucket);
-            if until > Some(at_millis) {
-                return Ok(());
-            }
-
-            let is_far = until.is_some_and(|until| until > 0 && at_millis - until > DISTANCE_MILLIS_MAX);
-            if is_far || Instant::now() >= deadline {
-                return Err(not_yet(at_millis, &obstacle(until)));
-            }
-            sleep(HOLD_POLL).await;
-        }
+fn horizon_in(receipt: Receipt, now_millis: u64) -> u64 {
+    match receipt {
+        Receipt::NoSources => now_millis,
+        Receipt::Until(until) => now_millis.min(until),
     }
 }
 
@@ -91,8 +79,31 @@ fn not_yet(at_millis: u64, why: &str) -> Error {
 
 impl Reader {
     /// Takes note of the horizons among a replicator's receipts, and returns those that it should send next.
-    pub fn take_horizons(&self, receipts: &Receipts) -> Waits {
-        self.horizons.take(receipts, self.sets.clock.history_millis())
+    pub async fn take_horizons(&self, receipts: &Receipts) -> Waits {
+        let now_millis = self.sets.clock.history_millis();
+        let waits = self.horizons.take(receipts, now_millis);
+        if let Some(receipt) = receipts.get(OF_VIEW) {
+            // A store that cannot save the horizon still uses it, and must not hold up the lifecycle scans.
+            drop(self.buckets.note_site_horizon(horizon_in(*receipt, now_millis)).await);
+        }
+        waits
+    }
+
+    /// Waits briefly until a bucket's horizon has passed a time.
+    async fn await_horizon(&self, bucket: &str, at_millis: u64) -> Result<(), Error> {
+        let deadline = Instant::now() + HOLD_MAX;
+        loop {
+            let until = self.horizons.ask(bucket);
+            if until > Some(at_millis) || self.buckets.site_horizon().await? > at_millis {
+                return Ok(());
+            }
+
+            let is_far = until.is_some_and(|until| until > 0 && at_millis - until > DISTANCE_MILLIS_MAX);
+            if is_far || Instant::now() >= deadline {
+                return Err(not_yet(at_millis, &obstacle(until)));
+            }
+            sleep(HOLD_POLL).await;
+        }
     }
 }
 
@@ -128,7 +139,7 @@ impl PastBucket {
             Standing::MayAwait => self.is_final = false,
             Standing::Receives => {}
         }
-        self.reader.horizons.pass(&self.bucket.name, at_millis).await
+        self.reader.await_horizon(&self.bucket.name, at_millis).await
     }
 }
 
