@@ -103,7 +103,7 @@ impl Windows {
         Ok(all)
     }
 
-    /// Lists the buckets that have had a name, oldest first.
+    /// Lists the buckets that have had a name, oldest first, without what the failover groups say about them.
     pub(crate) async fn incarnations(&self, name: &str) -> Result<Vec<Incarnation>, Error> {
         // A bucket that is being deleted can be in both results, and counts as deleted.
         let current = self.buckets.current(name).await?;
@@ -131,6 +131,7 @@ impl Windows {
                     team: held.team().cloned(),
                     assigned_millis: changed_at(&held, Setting::Team),
                 }),
+                ..Incarnation::default()
             });
         }
         Ok(all)

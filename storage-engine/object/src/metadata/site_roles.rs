@@ -10,6 +10,7 @@ mod standing;
 mod storage;
 
 pub use pause::SILENCE_MIN;
+pub use standing::PastOutage;
 pub(crate) use standing::Standing;
 pub use storage::{Fields, RoleStorage};
 pub use storage_protocol::site_roles::*;

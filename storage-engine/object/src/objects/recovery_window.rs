@@ -1,7 +1,7 @@
 //! Passes each request about recoverable data to the service that answers it.
 use super::Services;
 use crate::background::erase::Eraser;
-use crate::background::recovery_window::{Request, Response};
+use crate::background::recovery_window::{Incarnation, Request, Response};
 use crate::metadata::audit::deletes::{DeleteAuthor, with_author};
 use crate::{Error, Objects};
 use futures::future::BoxFuture;
@@ -17,7 +17,14 @@ pub fn execute_recovery_window(objects: &Objects, request: Request) -> BoxFuture
             Request::Entry { bucket, key, id } => {
                 Response::Entry(reader.history_entry(&bucket, &key, VersionId::from_bytes(id)).await?)
             }
-            Request::Incarnations { bucket } => Response::Incarnations(windows.incarnations(&bucket).await?),
+            Request::Incarnations { bucket } => {
+                let is_reconciling = Box::pin(objects.refuses_reads(&bucket)).await;
+                let outages = objects.coordinator.site_roles.outages(&bucket).await?;
+                let all = windows.incarnations(&bucket).await?.into_iter();
+                Response::Incarnations(
+                    all.map(|it| Incarnation { is_reconciling, outages: outages.clone(), ..it }).collect(),
+                )
+            }
             Request::SettingChanges { bucket, incarnation, since_millis } => {
                 Response::SettingChanges(windows.setting_changes(&bucket, &incarnation, since_millis).await?)
             }

@@ -26,6 +26,10 @@ pub struct Local {
     /// Since when this site has been the only active one, if that began in an earlier term, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub active_since: Option<u64>,
+    /// When the term began that release 0.4.0 has left, in Unix milliseconds. The versions of the outages until then have no
+    /// successions. It is `None` while the group is still as that release has left it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inherited_term_at: Option<u64>,
     /// Identifies the pause since which the role has not been confirmed. Replicators get it, but it is never saved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<u64>,
@@ -120,7 +124,9 @@ impl Local {
     }
 
     /// Remembers since when this site has been the only active one, across the terms in which it goes on without a standby.
+    /// The first call also notes the inherited term.
     pub fn note_term(&mut self, before: &Group, next: &Group) {
+        self.inherited_term_at.get_or_insert(before.term.at);
         if next.term == before.term {
             return;
         }

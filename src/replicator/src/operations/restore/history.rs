@@ -71,6 +71,16 @@ impl History {
         Ok(Overview { incarnations, received_until: Some(u64::MAX), free_bytes: None })
     }
 
+    /// Fails while the history may have late writes without their covers.
+    pub(super) async fn require_reconciled(&self) -> Result<(), AdminError> {
+        if self.overview().await?.incarnations.iter().any(|it| it.is_reconciling) {
+            let site = self.peer.as_deref().unwrap_or("this site");
+            let why = format!("{site} may lack the outcome of a forced failover; see `isthmus failover status`");
+            return Err(AdminError::Unavailable(why));
+        }
+        Ok(())
+    }
+
     /// Like [`History::overview`], but fails for an unknown bucket, whose history must not look empty.
     pub(super) async fn existing(&self) -> Result<Overview, AdminError> {
         let overview = self.overview().await?;

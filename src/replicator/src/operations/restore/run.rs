@@ -112,6 +112,10 @@ impl Run {
     /// Joins the histories that the request names, and decides on each key after `after`.
     async fn decisions(&self, pass: Pass, after: Option<&str>) -> Result<Decisions, AdminError> {
         let RestoreReport { request, to, began_at, .. } = &self.report;
+        self.site.history(&request.bucket, None).require_reconciled().await?;
+        if request.from.is_some() {
+            self.site.history(&request.bucket, request.from.as_deref()).require_reconciled().await?;
+        }
         Decisions::new(&self.site, request, Times { to: *to, began_at: *began_at }, pass, after).await
     }
 
@@ -159,6 +163,10 @@ impl Run {
                 "the stored data cannot tell whether {keys} had expired, or had other tags, at that time"
             ));
         }
+
+        let outages = incarnation.iter().flat_map(|it| &it.outages);
+        let of_outage = outages.filter(|it| it.contains(*to)).find_map(|it| it.doubt(request.versions));
+        doubts.extend(of_outage.map(String::from));
 
         let has_all_writes = overview.received_until.is_some_and(|until| until >= *to);
         if !has_all_writes {
@@ -524,6 +532,9 @@ impl Run {
             comparison.objects += u64::from(decision.step.has_right_object());
             if let Some(why) = decision.step.difference() {
                 comparison.add(&key, why);
+            } else if decision.is_uncertain && self.report.plan.uncertain == 0 {
+                // What has arrived since the plan can raise a new doubt.
+                comparison.add(&key, "the stored data cannot tell what it was at that time".to_owned());
             }
         }
 

@@ -4,6 +4,7 @@ use super::{Entry, HistoryPage, HistoryQuery, PeerClock, Position, SettingChange
 use crate::metadata::audit::deletes::{DeleteQuery, DeleteRecord};
 use crate::metadata::feed::ordered::{OrderedBatch, Setting};
 use crate::metadata::lifecycle_place::Place;
+use crate::metadata::site_roles::PastOutage;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use storage_core::feed::Cursor;
@@ -92,6 +93,12 @@ pub struct Incarnation {
     /// Its last owner. Release 0.4.0 does not report one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Ownership>,
+    /// Whether the history may lack the outcome of a forced failover for now. Release 0.4.0 does not report that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_reconciling: bool,
+    /// The outages of its failover groups. Release 0.4.0 reports none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outages: Vec<PastOutage>,
 }
 
 /// To whom a bucket belongs.

@@ -2,6 +2,7 @@
 use super::FailoverRoles;
 use super::saved::Saved;
 use crate::Error;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// How far a site can know what a bucket held at some time. Of several groups, the greatest counts.
@@ -19,7 +20,45 @@ pub(crate) enum Standing {
     Reconciling,
 }
 
+/// The time from a forced failover to one active site until the lost site's return, in Unix milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PastOutage {
+    pub since_millis: u64,
+    pub until_millis: u64,
+    /// Whether its versions say what clients read before them. Release 0.4.0 does not record that.
+    pub has_successions: bool,
+}
+
+impl PastOutage {
+    /// Whether a time lies in the outage.
+    pub fn contains(&self, at_millis: u64) -> bool {
+        (self.since_millis..self.until_millis).contains(&at_millis)
+    }
+
+    /// Says what the history cannot tell about a time in the outage. Only the current versions have successors.
+    pub fn doubt(&self, needs_noncurrent: bool) -> Option<&'static str> {
+        if !self.has_successions {
+            return Some("that time is in an outage under release 0.4.0, so the result may include late writes");
+        }
+        needs_noncurrent.then_some("that time is in an outage, so late writes may have changed the noncurrent versions")
+    }
+}
+
 impl Saved {
+    fn outages(&self) -> Vec<PastOutage> {
+        let mut incidents = self.local.incidents.clone();
+        incidents.observe(&self.group);
+
+        let inherited_term_at = self.local.inherited_term_at.unwrap_or(self.group.term.at);
+        let exclusive = incidents.all.into_iter().filter(|it| !it.is_shared);
+        let outages = exclusive.map(|it| PastOutage {
+            since_millis: it.forced_at,
+            until_millis: it.returned_at.unwrap_or(u64::MAX),
+            has_successions: it.forced_at > inherited_term_at,
+        });
+        outages.collect()
+    }
+
     fn standing_at(&self, at_millis: u64) -> Standing {
         if self.may_show_late_writes() {
             return Standing::Reconciling;
@@ -60,6 +99,14 @@ impl FailoverRoles {
         Ok(groups.map(|it| it.standing_at(at_millis)).max().unwrap_or(Standing::Receives))
     }
 
+    /// Returns the outages of a bucket's groups that this site remembers.
+    pub(crate) async fn outages(&self, bucket: &str) -> Result<Vec<PastOutage>, Error> {
+        self.refresh().await?;
+        let saved = self.saved.borrow();
+        let groups = saved.iter().flat_map(BTreeMap::values).filter(|it| it.covers(bucket));
+        Ok(groups.flat_map(Saved::outages).collect())
+    }
+
     /// Returns the members whose late writes to a bucket this site would cover, each with the time of the failover.
     pub(crate) fn lost_sites(&self, bucket: &str) -> BTreeMap<String, u64> {
         let mut lost = BTreeMap::new();
@@ -73,5 +120,37 @@ impl FailoverRoles {
             }
         }
         lost
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::site_roles::{Group, Outage};
+
+    #[test]
+    fn only_an_outage_from_before_the_upgrade_leaves_a_doubt_about_current_versions() {
+        let lose = |before: &Group, site: &str, forced_at: u64| {
+            let mut next = before.clone();
+            (next.term.number, next.term.at) = (before.term.number + 1, forced_at);
+            next.outages
+                .insert(site.into(), Outage { forced_at, returned_at: Some(forced_at + 5), ..Outage::default() });
+            next
+        };
+        let doubts = |saved: &Saved, needs_noncurrent: bool| {
+            let has_doubt =
+                |at: u64| saved.outages().iter().any(|it| it.contains(at) && it.doubt(needs_noncurrent).is_some());
+            [9, 10, 15, 20].map(has_doubt)
+        };
+
+        let mut saved = Saved::default();
+        saved.group = lose(&saved.group, "fra", 10);
+        assert_eq!(doubts(&saved, false), [false, true, false, false]);
+
+        let next = lose(&saved.group, "waw", 20);
+        saved.local.note_term(&saved.group, &next);
+        saved.group = next;
+        assert_eq!(doubts(&saved, false), [false, true, false, false]);
+        assert_eq!(doubts(&saved, true), [false, true, false, true]);
     }
 }

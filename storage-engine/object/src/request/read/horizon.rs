@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use storage_core::access::view::exact_time;
+use storage_core::clock::SKEW_MAX_MILLIS;
 use storage_core::lifecycle::sources::{OF_VIEW, Receipt, Receipts, Wait, Waits};
 use tokio::time::{Instant, sleep};
 
@@ -113,6 +114,19 @@ impl PastBucket {
     /// # Errors
     /// [`Error::Replication`] or [`Error::Incomplete`] with the reason why they still can.
     pub async fn await_final(&mut self, roles: &FailoverRoles) -> Result<(), Error> {
+        self.await_changes(roles).await?;
+
+        // Release 0.4.0 has not noted the dates of its covers. A listing finds them anyway, and a read must agree with it.
+        let mut irregular_millis = 0_u64;
+        for outage in roles.outages(&self.bucket.name).await?.into_iter().filter(|it| !it.has_successions) {
+            let ended = outage.until_millis.min(self.reader.sets.clock.history_millis());
+            irregular_millis = irregular_millis.max(ended + SKEW_MAX_MILLIS);
+            self.is_final &= !outage.contains(self.at_millis);
+        }
+        self.reload(irregular_millis).await
+    }
+
+    async fn await_changes(&mut self, roles: &FailoverRoles) -> Result<(), Error> {
         let at_millis = self.at_millis;
         let age_millis = self.reader.sets.clock.history_millis().saturating_sub(at_millis);
         if age_millis < COMMIT_MILLIS {

@@ -25,7 +25,7 @@ pub struct PastBucket {
     /// The bucket that has the name now.
     pub(super) current: Option<Bucket>,
     pub(super) reader: Arc<Reader>,
-    /// Whether no lost site can change this time any more, as far as that is known.
+    /// Whether no lost site's late write can show at this time, now or later, as far as that is known.
     pub(super) is_final: bool,
     clocks: Arc<PeerClocks>,
     /// Versions up to this date can say something about any earlier time, or about older versions.
@@ -147,6 +147,15 @@ impl PastBucket {
 
         let opened = self.reader.opened(&self.bucket, record.into(), version.is_none()).await?;
         Ok(PastVersion { opened, has_data, is_certain: is_certain && self.is_final })
+    }
+
+    /// Takes in what has arrived since the view was opened. Versions until `irregular_millis` count as irregular too.
+    pub(super) async fn reload(&mut self, irregular_millis: u64) -> Result<(), Error> {
+        let buckets = &self.reader.buckets;
+        let saved_millis = buckets.irregular_millis(&self.bucket.name).await?;
+        self.clocks = buckets.peer_clocks().await?;
+        self.irregular_until = Hlc::from_millis(saved_millis.max(irregular_millis));
+        Ok(())
     }
 
     /// Whether no offset of a peer's clock has changed since the view was opened.
