@@ -75,24 +75,21 @@ impl Buckets {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Objects;
-    use std::sync::Arc;
-    use storage_core::clock::SystemClock;
-    use storage_drive::interface::Drive;
-    use storage_model::version::Origin;
-    use storage_test_support::memory::MemoryDrive;
+    use crate::fixture::Set;
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn a_restart_keeps_a_recent_horizon_and_never_one_that_has_fallen() {
-        let drives: Vec<Arc<dyn Drive>> = vec![Arc::new(MemoryDrive::new(0))];
-        let start = || Objects::new(drives.clone(), 0, Arc::new(SystemClock), Origin::new("fra"));
-        let store = start();
+        let set = Set::new();
+        let store = set.start();
 
         for (pause, told, after_restart) in [(Duration::ZERO, 10, 0), (SAVE_EVERY, 20, 20), (Duration::ZERO, 5, 5)] {
+            tokio::time::pause();
             tokio::time::advance(pause).await;
+            tokio::time::resume();
+
             Box::pin(store.buckets.note_site_horizon(told)).await.unwrap();
             assert_eq!(store.buckets.site_horizon().await.unwrap(), told);
-            assert_eq!(start().buckets.site_horizon().await.unwrap(), after_restart);
+            assert_eq!(set.start().buckets.site_horizon().await.unwrap(), after_restart);
         }
     }
 }
