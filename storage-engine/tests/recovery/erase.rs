@@ -1,6 +1,7 @@
 //! Erasure, judged by searching the files of all drives.
 use super::*;
 use storage_object::cluster::{ClusterReport, ClusterView, NodeReport};
+use storage_object::copies::{Restore, RestoreSource, Restored};
 use storage_object::publication::{Slot, Stage, Ticket};
 use storage_object::{PartRef, PieceLayout, Protection};
 
@@ -256,5 +257,44 @@ fn what_was_written_after_the_erasure_began_stays_whole() {
         let total = run(&rig, Erase { through_millis: first.max_hlc().millis(), ..request(VERSIONED, "k") }).await;
         assert_eq!((total.versions, total.later, rig.has_bytes(INLINE)), (1, 1, false));
         assert_eq!((rig.read(VERSIONED, "k", None).await.unwrap().0, rig.kept(VERSIONED).await), (later, vec![2]));
+    });
+}
+
+#[test]
+fn a_later_round_spares_what_was_written_after_the_first_although_a_faster_clock_gave_the_beginning() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        rig.put(VERSIONED, "k", INLINE).await;
+        let through_millis = rig.objects.clock.now_millis() + 50_000;
+        let request = Erase { through_millis, ..request(VERSIONED, "k") };
+        assert_eq!(run(&rig, request.clone()).await.versions, 1);
+
+        rig.put(VERSIONED, "k", 3).await;
+        assert_eq!(run(&rig, request).await.later, 1);
+        assert_eq!(rig.get(VERSIONED, "k", None).await.unwrap(), Some(3));
+    });
+}
+
+#[test]
+fn the_copies_that_a_restore_has_made_since_the_erasure_began_are_erased_with_their_original() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        let original = rig.put(VERSIONED, "k", INLINE).await;
+        rig.clock.0.fetch_add(1_000, Relaxed);
+
+        // The first copy is kept, and the second is live.
+        for _ in 0..2 {
+            let latest = rig.list(VERSIONED, true, 9).await.remove(0);
+            rig.purge(VERSIONED, &latest).await;
+            let source = RestoreSource::Stored { bucket: VERSIONED.into(), id: original.id };
+            let (bucket, key) = (VERSIONED.into(), "k".into());
+            let restore = Restore { bucket, key, expected: None, source, tags: None, is_cover: false };
+            assert_eq!(Box::pin(rig.objects.copies.restore_version(restore, None)).await.unwrap(), Restored::Written);
+        }
+        rig.put(VERSIONED, "k", 3).await;
+
+        let total = run(&rig, Erase { through_millis: original.max_hlc().millis(), ..request(VERSIONED, "k") }).await;
+        assert_eq!((total.versions, total.later, rig.has_bytes(INLINE)), (3, 1, false));
+        assert_eq!(rig.get(VERSIONED, "k", None).await.unwrap(), Some(3));
     });
 }

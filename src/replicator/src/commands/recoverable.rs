@@ -35,6 +35,8 @@ pub struct Removal {
     more_keys: Option<String>,
     is_prefix: bool,
     through_millis: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    spares_future: bool,
     older_than_days: u32,
     written_after: Option<String>,
     dry_run: bool,

@@ -20,8 +20,10 @@ use crate::request::writer::VersionWriter;
 use crate::{Bucket, Error};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage_core::clock::SKEW_MAX_MILLIS;
 use storage_model::record::description::ErasedKeys;
 use storage_model::record::{BucketId, COLD_COPIES};
+use storage_model::version::Hlc;
 use uuid::Uuid;
 use versions::VersionEraser;
 
@@ -49,6 +51,12 @@ impl Eraser {
         let current = current.as_ref();
         if let Some(bucket) = current {
             bucket.check_not_migrating()?;
+        }
+
+        // The beginning can come from a peer's faster clock. What clients write from now on must be dated after it.
+        let is_within_skew = request.through_millis < self.sets.clock.now_millis() + SKEW_MAX_MILLIS;
+        if is_within_skew && !request.dry_run {
+            self.sets.clock.observe(Hlc::from_millis(request.through_millis + 1));
         }
 
         let mut done = Erased { now_millis: Some(self.sets.clock.present().millis()), ..Erased::default() };

@@ -107,9 +107,9 @@ async fn erase_here(replicator: &Replicator, asked: Removal) -> Result<RemovalSt
         peers.insert(site.clone(), peer.map_or(site, |peer| peer.name.clone()));
     }
 
-    let Removal { bucket, key, is_prefix, through_millis, dry_run, .. } = asked;
+    let Removal { bucket, key, is_prefix, through_millis, spares_future, dry_run, .. } = asked;
     let through_millis = through_millis.unwrap_or(u64::MAX);
-    let request = Erase { bucket, key, more_keys, is_prefix, through_millis, dry_run, step };
+    let request = Erase { bucket, key, more_keys, is_prefix, through_millis, spares_future, dry_run, step };
     let Erased { now_millis, versions, bytes, uploads, remnants, later, matched, locked, remaining, next } =
         RecoverableData(&**replicator.local_store()).erase(request).await?;
     let step = step_of(replicator, next);

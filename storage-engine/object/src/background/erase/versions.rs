@@ -11,11 +11,13 @@ use crate::{Bucket, Error};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use storage_model::record::{BucketId, Record};
-use storage_model::version::{Version, VersionId, VersionKind};
+use storage_model::version::{Birth, Version, VersionId, VersionKind};
 use uuid::Uuid;
 
 /// The keys that one step erases, all at the same time.
 const KEYS_AT_ONCE: usize = 128;
+const DATED_AHEAD: &str =
+    "A version stays because it is dated in the future. Correct the clocks, and repeat the command to erase it.";
 
 pub(super) struct VersionEraser<'a> {
     pub(super) writer: &'a VersionWriter,
@@ -35,6 +37,8 @@ struct ErasedKey {
     locked: BTreeSet<VersionId>,
     /// The objects that stay, because they were written after the erasure began.
     later: u64,
+    /// Whether a version stays although it may have been written before.
+    is_in_doubt: bool,
     /// The blobs of the erased objects, and of earlier tombstones.
     blobs: BTreeSet<Uuid>,
 }
@@ -62,6 +66,9 @@ impl VersionEraser<'_> {
             if found.sizes.len() + remnants + found.locked.len() > 0 {
                 self.request.note_match(key, done);
             }
+        }
+        if erased.iter().any(|found| found.is_in_doubt) {
+            done.remaining.push(DATED_AHEAD.into());
         }
         if self.request.dry_run {
             return Ok(next);
@@ -106,6 +113,10 @@ impl VersionEraser<'_> {
         self.request.spares(version, self.writer.sets.clock.now_millis())
     }
 
+    fn doubts(&self, version: &Version) -> bool {
+        version.is_live() && self.request.doubts(version, self.writer.sets.clock.now_millis())
+    }
+
     async fn erase_key(&self, key: &str) -> Result<ErasedKey, Error> {
         // The live versions come first, because deleting them writes kept records.
         let mut erased = ErasedKey::default();
@@ -125,6 +136,7 @@ impl VersionEraser<'_> {
             let version = &record.version;
             if self.spares(version) {
                 erased.later += u64::from(version.is_live() && !version.is_delete_marker());
+                erased.is_in_doubt |= self.doubts(version);
                 continue;
             }
 
@@ -158,7 +170,11 @@ impl VersionEraser<'_> {
         // A concurrent delete that has seen the live version may still create or renew its kept record.
         let _turn = self.writer.buckets.shadows.keys.take(key).await;
         for record in &self.writer.sets.read_key(BucketId::shadow_of(&self.request.bucket), key).await? {
-            if self.spares(&record.version) {
+            // The record of a restored copy has the date of that copy. Only the version inside has that of the original.
+            let is_restored = |it: &Version| it.birth.as_ref().and_then(Birth::original_millis).is_some();
+            let restored = Kept::of(record).ok().map(|kept| kept.entry.version).filter(is_restored);
+            if self.spares(restored.as_ref().unwrap_or(&record.version)) {
+                erased.is_in_doubt |= self.doubts(&record.version);
                 continue;
             }
             if record.version.is_live() && !self.request.dry_run {

@@ -200,6 +200,9 @@ pub struct Erase {
     pub is_prefix: bool,
     /// When the erasure began. What was written later stays.
     pub through_millis: u64,
+    /// Whether a version that is dated in the future stays too, because clients may have written it since. Release 0.4.0 ignores it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spares_future: bool,
     pub dry_run: bool,
     pub step: Option<EraseStep>,
 }

@@ -31,6 +31,8 @@ const SHORT_PAUSE_MAX: Duration = Duration::from_mins(1);
 const LONG_PAUSE_MAX: Duration = Duration::from_hours(1);
 /// How long the record of a finished erasure stays for the commands that follow it. It names the keys.
 const KEPT_MILLIS: u64 = 10 * 60_000;
+/// How soon after the command a round must begin in order to erase the versions that are dated in the future.
+const PROMPT_MILLIS: u64 = 10 * 60_000;
 const FORGET_EVERY: Duration = Duration::from_mins(1);
 
 /// The parameters that select erasures, and one of their sites.
@@ -132,6 +134,11 @@ fn is_expired(erasure: &ErasureReport, now: u64) -> bool {
     erasure.is_finished() && now.abs_diff(finished_at) >= KEPT_MILLIS
 }
 
+/// Whether the next round comes after the command has ended, so that clients may have written the keys again.
+fn is_belated(erasure: &ErasureReport, now: u64) -> bool {
+    erasure.is_answered() || now.abs_diff(erasure.request.changed_at) > PROMPT_MILLIS
+}
+
 /// Runs each round of an erasure when it is due. It outlasts the last one, because a command may join the erasure just then.
 async fn repeat_rounds(replicator: Arc<Replicator>, turns: Arc<Semaphore>, id: String) {
     let mut schedule = Schedule::default();
@@ -143,7 +150,8 @@ async fn repeat_rounds(replicator: Arc<Replicator>, turns: Arc<Semaphore>, id: S
         }
 
         let _turn = turns.acquire().await;
-        let job = Job { replicator: &replicator, id: &id, request: &erasure.request };
+        let spares_future = is_belated(&erasure, replicator.now_millis());
+        let job = Job { replicator: &replicator, id: &id, request: &erasure.request, spares_future };
         let mut progress = round::run(&job, &erasure.request, erasure.progress.clone()).await;
         progress.tried_at = replicator.now_millis();
         while replicator.jobs.save_erasure_progress(&id, &progress).await.is_err() {
@@ -206,6 +214,7 @@ struct Job<'a> {
     replicator: &'a Replicator,
     id: &'a str,
     request: &'a ErasureRequest,
+    spares_future: bool,
 }
 
 #[async_trait]
@@ -222,6 +231,7 @@ impl Steps for Job<'_> {
             more_keys: Some(serde_json::json!(more_keys).to_string()),
             is_prefix: *is_prefix,
             through_millis: *through_millis,
+            spares_future: self.spares_future,
             dry_run: !erases,
             peer: peer.map(String::from),
             step: step.map(String::from),
@@ -266,6 +276,14 @@ mod tests {
         assert!(!is_due("fra", 1_000_000));
         assert_eq!([0, 1, 2, 2, 4].map(|idle_seconds| is_due("ams", idle_seconds)), [true, false, true, false, true]);
         assert!((0..100).all(|_| is_due("ams", SHORT_PAUSE_MAX.as_secs())));
+    }
+
+    #[test]
+    fn only_a_prompt_first_round_erases_what_is_dated_in_the_future() {
+        let mut erasure = waiting_for_ams();
+        assert!(is_belated(&erasure, 0));
+        erasure.request.number += 1;
+        assert_eq!([0, PROMPT_MILLIS + 1].map(|now| is_belated(&erasure, now)), [false, true]);
     }
 
     #[test]
