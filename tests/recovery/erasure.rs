@@ -48,8 +48,11 @@ async fn erasures(site: &Site) -> Vec<ErasureReport> {
 }
 
 async fn until_finished(site: &Site) {
-    site.until("the erasures have finished", async || erasures(site).await.iter().all(ErasureReport::is_finished))
-        .await;
+    let have_finished = async || {
+        let all = socket::get(&site.socket(), "/erasures").await;
+        all.is_ok_and(|all: Vec<ErasureReport>| all.iter().all(ErasureReport::is_finished))
+    };
+    site.until("the erasures have finished", have_finished).await;
 }
 
 /// Uploads one part, and returns the IDs of the upload and the part.
@@ -247,4 +250,26 @@ async fn a_peer_that_was_down_is_erased_when_it_returns_unless_the_wait_was_ende
     until_finished(fra).await;
     assert_eq!(fra.keys(BUCKET).await, ["ann/last"]);
     assert_says(&fra.run(remedy, 64).await, &["no erasure is waiting"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_new_primary_continues_an_erasure() {
+    let sites = Sites::start_as(&[Layout::FourNodes, Layout::OneProcess]).await;
+    let [fra, ams] = sites.first();
+    sites.replicate_all().await;
+    fra.create_bucket(BUCKET).await;
+    put(fra, "ann", SMALL).await;
+    ams.until_has(BUCKET, "ann").await;
+
+    ams.kill().await;
+    assert_says(&fra.run("object erase people/ann --yes", 1).await, &["ERASED  fra", "continues by itself at ams"]);
+    for node in ["node1", "node2"] {
+        fra.until_succeeds(&format!("storage move-primary {node}")).await;
+    }
+    fra.until_prints("status -o json", &["1 erasure in people is waiting for ams"]).await;
+
+    ams.start().await;
+    until_finished(fra).await;
+    assert_eq!(files_with_mark(&ams.dir), Vec::<PathBuf>::new());
 }

@@ -284,7 +284,7 @@ fn the_copies_that_a_restore_has_made_since_the_erasure_began_are_erased_with_th
 
         // The first copy is kept, and the second is live.
         for _ in 0..2 {
-            let latest = rig.list(VERSIONED, true, 9).await.remove(0);
+            let latest = rig.list(VERSIONED, true, 9).await.unwrap().remove(0);
             rig.purge(VERSIONED, &latest).await;
             let source = RestoreSource::Stored { bucket: VERSIONED.into(), id: original.id };
             let (bucket, key) = (VERSIONED.into(), "k".into());
