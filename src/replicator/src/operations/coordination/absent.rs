@@ -7,15 +7,24 @@ use isthmus_report::capability::Capability;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use storage_object::coordination::{Request, RoleStatus};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 /// The start of the journal's subject for each site that was given up. The site's ID follows.
 const ROOT: &str = "given-up/";
 /// The pause between two looks at whether such a site has returned.
 const INTERVAL: Duration = Duration::from_millis(250);
+/// The pause between two reads of the journal, in which another replicator of the site may have given up a peer.
+const READ_EVERY: Duration = Duration::from_secs(2);
 
 fn subject(site: &str) -> String {
     format!("{ROOT}{site}")
+}
+
+/// Returns the sites that are given up: those in the journal's `states`, and those that this process has added since it knew
+/// only `before` and began to read them.
+fn given_up_in(states: &[(String, String)], before: &BTreeSet<String>, now: &BTreeSet<String>) -> BTreeSet<String> {
+    let saved = states.iter().filter_map(|(subject, _)| subject.strip_prefix(ROOT)).map(String::from);
+    saved.chain(now.difference(before).cloned()).collect()
 }
 
 impl Coordination {
@@ -50,17 +59,18 @@ impl Coordination {
 
     /// Reads which sites were given up, and forgets each one when it returns. The site's status reports a journal that fails.
     pub(super) async fn follow_returns(&self) {
-        let states = loop {
-            if let Ok(states) = self.journal.verb_states().await {
-                break states;
-            }
+        while !self.read_given_up().await {
             sleep(INTERVAL).await;
-        };
-        let saved = Vec::from_iter(states.into_iter().filter_map(|(it, _)| Some(it.strip_prefix(ROOT)?.to_owned())));
-        self.given_up.send_modify(|all| all.extend(saved));
+        }
 
-        let mut changes = self.given_up.subscribe();
-        while changes.wait_for(|all| !all.is_empty()).await.is_ok() {
+        let (mut changes, mut read_at) = (self.given_up.subscribe(), Instant::now());
+        loop {
+            _ = timeout(READ_EVERY, changes.wait_for(|all| !all.is_empty())).await;
+            if read_at.elapsed() >= READ_EVERY && self.has_absent_peer() {
+                self.read_given_up().await;
+                read_at = Instant::now();
+            }
+
             let sites = self.given_up.borrow().clone();
             for site in sites {
                 if self.is_connected(&site) && self.journal.set_verb_state(&subject(&site), None).await.is_ok() {
@@ -69,6 +79,21 @@ impl Coordination {
             }
             sleep(INTERVAL).await;
         }
+    }
+
+    fn has_absent_peer(&self) -> bool {
+        self.links.applied().peers.values().any(|peer| !self.is_connected(&peer.site_id))
+    }
+
+    /// Reads which sites were given up at any replicator of this site, and returns whether the journal has answered.
+    async fn read_given_up(&self) -> bool {
+        let before = self.given_up.borrow().clone();
+        let Ok(states) = self.journal.verb_states().await else { return false };
+        self.given_up.send_if_modified(|all| {
+            let read = given_up_in(&states, &before, all);
+            std::mem::replace(all, read) != *all
+        });
+        true
     }
 
     /// Frees the automatic roles that wait for an absent peer. The next heartbeat repeats what the store refuses.
@@ -117,8 +142,17 @@ impl Coordination {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    fn the_journal_decides_who_is_given_up_except_for_a_command_during_the_read() {
+        let sites = |names: &[&str]| BTreeSet::from_iter(names.iter().map(|name| (*name).to_owned()));
+        let states = [subject("ams"), "capabilities/lon".into()].map(|subject| (subject, "{}".to_owned()));
+        assert_eq!(given_up_in(&states, &sites(&["returned"]), &sites(&["returned", "new"])), sites(&["ams", "new"]));
+    }
+
     #[test]
     fn the_golden_subject_of_a_site_that_was_given_up_is_written() {
-        assert_eq!(super::subject("fra"), "given-up/fra");
+        assert_eq!(subject("fra"), "given-up/fra");
     }
 }
