@@ -109,7 +109,7 @@ impl OptionState {
     /// be given up.
     pub fn unanswered(peer: &str, is_connected: bool) -> Self {
         let remedy = if is_connected {
-            format!("resume or repair site replication with {peer}")
+            format!("resume or repair site replication with {peer}, or stop sharing the bucket with it")
         } else {
             format!("if it is lost, run: {}", takeover_from(peer))
         };

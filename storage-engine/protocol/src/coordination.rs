@@ -67,7 +67,7 @@ pub enum Reply {
 /// The awaited peers, by the names of their Peer resources.
 pub type AwaitedPeers = BTreeMap<String, AwaitedPeer>;
 
-/// A peer with which a SiteReplication shares buckets in both directions, and what it has answered about them.
+/// A peer with which a SiteReplication or a BucketClass shares buckets in both directions, and what it has answered about them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AwaitedPeer {
@@ -76,6 +76,12 @@ pub struct AwaitedPeer {
     pub exclude: Vec<String>,
     /// Whether the peer agrees to both directions. Without a value, its earlier answer stays.
     pub is_two_way: Option<bool>,
+    /// The classes whose buckets this site selects, whatever their names are.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub classes: BTreeSet<String>,
+    /// Like `is_two_way`, for the buckets of those classes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub takes_classes: Option<bool>,
     /// The buckets that get no rule to the peer, for example because it does not select them or has a conflict.
     pub declined: BTreeSet<String>,
     /// Whether `declined` comes from the peer's whole list of buckets. Otherwise the earlier ones stay declined too.

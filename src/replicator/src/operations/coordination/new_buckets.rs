@@ -1,12 +1,12 @@
-//! Tells the store which members of a SiteReplication must answer about a bucket before it takes conditional writes, and learns
+//! Tells the store which peers must answer about a shared bucket before it takes conditional writes, and learns
 //! which buckets refuse them meanwhile.
 use super::Coordination;
 use crate::sharing::members::Known;
 use isthmus_backend::Error;
 use isthmus_report::capability::Capability;
 use isthmus_report::guarantee::{GuaranteeReport, OptionState};
-use isthmus_report::site_replication::MemberState;
-use isthmus_rule::site_replication::{Member, rule_name};
+use isthmus_report::site_replication::{Allowed, MemberState};
+use isthmus_rule::site_replication::{Member, Selection, rule_name};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -25,12 +25,20 @@ fn is_declined(status: &BucketStatus) -> bool {
 /// Describes a member from what it has answered to this process.
 fn describe(member: &Member, known: &Known) -> AwaitedPeer {
     let has_refused = known.contact.state == MemberState::AwaitingConsent;
-    let is_two_way = known.contact.there.map(|there| there.sends && there.receives && !there.is_external);
+    let agrees = |there: Option<Allowed>| {
+        if has_refused { Some(false) } else { there.map(|it| it.sends && it.receives && !it.is_external) }
+    };
+
+    // The buckets of a class travel in both directions, whatever the SiteReplication says.
+    let Selection { include, exclude } =
+        if member.sends && member.receives { member.buckets.clone() } else { Selection::default() };
     let buckets = known.buckets.iter().flat_map(|all| &all.buckets);
     AwaitedPeer {
-        include: member.buckets.include.clone(),
-        exclude: member.buckets.exclude.clone(),
-        is_two_way: if has_refused { Some(false) } else { is_two_way },
+        include,
+        exclude,
+        is_two_way: agrees(known.contact.there),
+        classes: member.classes.iter().map(|class| class.name.clone()).collect(),
+        takes_classes: agrees(known.contact.there.map(Allowed::with_classes)),
         declined: buckets.filter(|(_, status)| is_declined(status)).map(|(name, _)| name.clone()).collect(),
         has_listed: known.buckets.as_ref().is_some_and(|all| all.is_known),
     }
@@ -39,7 +47,8 @@ fn describe(member: &Member, known: &Known) -> AwaitedPeer {
 impl Coordination {
     fn awaited_peers(&self) -> AwaitedPeers {
         let two_way = self.members.select(|member, known| {
-            let is_exclusive = member.sends && member.receives && !member.decides_locally();
+            let is_two_way = member.sends && member.receives || !member.classes.is_empty();
+            let is_exclusive = is_two_way && !member.decides_locally();
             is_exclusive.then(|| (member.peer.clone(), member.site_id.clone(), describe(member, known)))
         });
 

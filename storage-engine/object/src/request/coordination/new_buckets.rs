@@ -37,9 +37,24 @@ pub(super) struct NewBuckets {
     refused: Mutex<BTreeSet<String>>,
 }
 
-fn is_awaited(peer: &AwaitedPeer, bucket: &str) -> bool {
-    let has_declined = peer.is_two_way == Some(false) || peer.declined.contains(bucket);
-    !has_declined && bucket_pattern::selects(&peer.include, &peer.exclude, bucket)
+/// The facts that decide with which peers a bucket is shared.
+#[derive(Clone, Copy, Default)]
+struct Candidate<'a> {
+    name: &'a str,
+    class: Option<&'a str>,
+    /// Whether only the class may share the bucket, even if a pattern matches its name.
+    is_strict: bool,
+}
+
+fn is_awaited(peer: &AwaitedPeer, bucket: Candidate<'_>) -> bool {
+    if peer.declined.contains(bucket.name) {
+        return false;
+    }
+    if bucket.class.is_some_and(|class| peer.classes.contains(class)) {
+        return peer.takes_classes != Some(false);
+    }
+    let is_selected = !bucket.is_strict && bucket_pattern::selects(&peer.include, &peer.exclude, bucket.name);
+    is_selected && peer.is_two_way != Some(false)
 }
 
 /// Adds the earlier answers of each peer that the replicator has not heard again.
@@ -47,6 +62,7 @@ fn with_earlier_answers(mut peers: AwaitedPeers, earlier: &AwaitedPeers) -> Awai
     for (name, peer) in &mut peers {
         let Some(earlier) = earlier.get(name) else { continue };
         peer.is_two_way = peer.is_two_way.or(earlier.is_two_way);
+        peer.takes_classes = peer.takes_classes.or(earlier.takes_classes);
         if !peer.has_listed {
             peer.declined.extend(earlier.declined.iter().cloned());
         }
@@ -99,9 +115,15 @@ impl Coordinator {
     async fn unanswered_peer(&self, bucket: &str, policy: Option<&Policy>) -> Result<Option<String>, Error> {
         let peers = self.awaited_peers().await?;
         let lacks_rule = |name: &str| policy.is_none_or(|policy| !policy.has_rule_to(name));
-        let found =
-            peers.lock().iter().find(|(name, it)| lacks_rule(name) && is_awaited(it, bucket)).map(|it| it.0.clone());
-        Ok(found.filter(|_| !self.site_roles.is_only_active(bucket)))
+        let has_all_rules = !peers.lock().keys().any(|name| lacks_rule(name));
+        if has_all_rules || self.site_roles.is_only_active(bucket) {
+            return Ok(None);
+        }
+
+        let Some(held) = Box::pin(self.buckets.current(bucket)).await? else { return Ok(None) };
+        let class = held.team().map(|team| team.class.as_str());
+        let bucket = Candidate { name: bucket, class, is_strict: held.is_strict() };
+        Ok(peers.lock().iter().find(|(name, it)| lacks_rule(name) && is_awaited(it, bucket)).map(|it| it.0.clone()))
     }
 
     /// Returns the policy for a conditional write, once the bucket has a rule to each awaited peer.
@@ -131,8 +153,8 @@ impl Coordinator {
         }
         refused.insert(bucket.to_owned());
         Error::Replication(format!(
-            "site {peer} may write bucket {bucket} too, and has not answered about it; nothing was written; see \
-             `isthmus status`, and if {peer} is lost, run `isthmus failover take-over {peer} --force`"
+            "site {peer} may write bucket {bucket} too, and has not answered about it; nothing was written; \
+             `isthmus status` says how to continue"
         ))
     }
 
@@ -167,7 +189,10 @@ mod tests {
 
     #[test]
     fn an_answer_ends_the_wait_until_the_peer_gives_another() {
-        let waits = |peers: &AwaitedPeers| ["team-1", "team-2", "other"].map(|it| is_awaited(&peers["ams"], it));
+        let waits = |peers: &AwaitedPeers| {
+            ["team-1", "team-2", "other"]
+                .map(|name| is_awaited(&peers["ams"], Candidate { name, ..Candidate::default() }))
+        };
         assert_eq!(waits(&only(unheard())), [true, true, false]);
 
         let accepting = AwaitedPeer { is_two_way: Some(true), has_listed: true, ..unheard() };
@@ -178,6 +203,21 @@ mod tests {
             assert_eq!(waits(&with_earlier_answers(only(unheard()), &saved)), expected);
             assert_eq!(waits(&with_earlier_answers(only(accepting.clone()), &saved)), [true, true, false]);
         }
+    }
+
+    #[test]
+    fn a_bucket_of_a_team_waits_for_the_peers_of_its_class_and_a_strict_one_for_no_others() {
+        let waits = |peer: &AwaitedPeer| {
+            let buckets = [("data", "shared", true), ("team-1", "local", false), ("team-1", "local", true)];
+            buckets.map(|(name, class, is_strict)| is_awaited(peer, Candidate { name, class: Some(class), is_strict }))
+        };
+        let peer = AwaitedPeer { classes: ["shared".to_owned()].into(), ..unheard() };
+        assert_eq!(waits(&peer), [true, true, false]);
+
+        let golden = r#"{"ams":{"classes":["shared"],"takes_classes":false}}"#;
+        let saved: AwaitedPeers = serde_json::from_str(golden).unwrap();
+        assert_eq!(saved["ams"].classes, peer.classes);
+        assert_eq!(waits(&with_earlier_answers(only(peer), &saved)["ams"]), [false, true, false]);
     }
 
     #[test]
