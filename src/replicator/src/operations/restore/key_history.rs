@@ -71,6 +71,11 @@ pub(super) fn modified(version: &Version) -> u64 {
     version.birth.as_ref().map_or(0, Birth::modified_millis)
 }
 
+/// Whether the version only repeats what clients read, in order to hide a late write.
+pub(super) fn is_cover(entry: &Entry) -> bool {
+    entry.version.birth.as_ref().is_some_and(Birth::is_cover)
+}
+
 impl KeyHistory {
     /// Adds the key's next older version.
     pub fn add(&mut self, entry: &Entry, times: Times) {
@@ -112,10 +117,9 @@ impl KeyHistory {
 
         // Without its cover, a late write would count as having taken effect.
         let version = &entry.version;
-        let is_cover = version.birth.as_ref().is_some_and(Birth::is_cover);
         self.top = if !version.is_delete_marker() {
             if markers > 0 { Top::HiddenObject(entry.source_id()) } else { Top::Other }
-        } else if is_cover || version.id.is_null() || markers == MARKERS_MAX {
+        } else if is_cover(entry) || version.id.is_null() || markers == MARKERS_MAX {
             Top::Other
         } else {
             Top::Markers(markers + 1)
@@ -140,15 +144,20 @@ impl KeyHistory {
         }
 
         // A restore sets the tags of an object before it removes the markers above that.
-        let has_new_tags = entry.tagged_at() > began_at && entry.removed_at().is_none();
+        let is_live = entry.removed_at().is_none();
+        let has_new_tags = entry.tagged_at() > began_at.max(entry.added_at());
         let is_renewed = has_new_tags && entry.version.tags.as_ref().is_some_and(Tags::is_of_restore);
-        self.was_unhidden |= is_renewed;
+        self.was_unhidden |= is_renewed && is_live;
 
-        // A version that a restore has inserted below the current one is no client's write either.
+        // Neither a version that a restore has inserted below the current one, nor a late write or its cover, has changed what
+        // clients read.
         let is_reinserted = entry.version.birth.as_ref().and_then(Birth::reinserted_at).is_some();
-        let is_newer = entry.added_at() > began_at && entry.outlasts(began_at) && !is_reinserted;
-        let is_retagged = has_new_tags && !is_renewed && self.current.is_none();
-        self.has_later_write |= is_newer || is_retagged;
+        let is_late = entry.is_late_at(entry.added_at().saturating_sub(1));
+        let is_unseen = is_reinserted || is_late || is_cover(entry);
+        let is_newer = entry.added_at() > began_at && entry.outlasts(began_at) && !is_unseen;
+        let is_retagged = has_new_tags && is_live && !is_renewed && self.current.is_none();
+        let is_deleted_again = is_renewed && !is_live;
+        self.has_later_write |= is_newer || is_retagged || is_deleted_again;
 
         // No store records when tags arrived, so any change of them counts.
         let arrived_late = entry.added_at() <= began_at && entry.stored.is_none_or(|it| it.millis() > began_at);
@@ -171,6 +180,11 @@ impl KeyHistory {
         // A peer can date a delete back, but not change until when clients could read the object here.
         let was_readable = entry.outlasts(times.to) || entry.readable_until_millis > Some(times.to);
         if self.then.is_some() || !was_readable {
+            return;
+        }
+
+        // The marker above a late write has deleted an older object, or is its cover.
+        if entry.is_late_at(self.hidden_at.saturating_sub(1)) {
             return;
         }
 

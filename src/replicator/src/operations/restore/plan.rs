@@ -1,5 +1,5 @@
 //! Decides what a restore does to each key, and what speaks against it. Pure.
-use super::key_history::{KeyHistory, object, reads_alike, size};
+use super::key_history::{KeyHistory, is_cover, object, reads_alike, size};
 use isthmus_report::history::exact_time;
 use isthmus_report::restore::{RestoreCounts, RestoreReport, SAMPLES_MAX};
 use storage_model::version::{Order, Version};
@@ -167,8 +167,9 @@ fn step(
     let is_as_before = before.map(Entry::order) == current.map(Entry::order);
     if !is_current_right {
         // What a client has written since the restore began is newer than the user's decision, so it stays.
-        // An expiry is not a client's write, and neither is the restore's own removal of a marker.
-        let was_replaced = !is_as_before && expired_at.is_none() && !target.was_unhidden;
+        // An expiry is not a client's write, and neither is a cover or the restore's own removal of a marker.
+        let was_covered = current.is_some_and(is_cover) && reads_alike(before, current);
+        let was_replaced = !is_as_before && expired_at.is_none() && !was_covered && !target.was_unhidden;
         if target.has_later_write || was_replaced {
             let is_in_future = target.current.as_ref().is_some_and(|it| it.added_at() > now);
             return Step::Skip(if is_in_future { Skip::Future } else { Skip::Changed });

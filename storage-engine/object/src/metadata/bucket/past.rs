@@ -225,10 +225,14 @@ impl Entry {
         self.removed_at().is_none_or(|removed| removed > time) || self.timing.spared.is_some_and(|it| it.contains(time))
     }
 
+    /// Whether the version is a late write that the active site's clients could not see at this time.
+    pub fn is_late_at(&self, time: u64) -> bool {
+        self.timing.hidden.is_some_and(|span| span.contains(time))
+    }
+
     /// Whether a listing of versions had this one at this time.
     pub fn existed_at(&self, time: u64) -> bool {
-        let is_hidden = self.timing.hidden.is_some_and(|span| span.contains(time));
-        self.added_at() <= time && self.outlasts(time) && !is_hidden
+        self.added_at() <= time && self.outlasts(time) && !self.is_late_at(time)
     }
 
     /// Returns the version as it was at this time, if it existed. Of a key's versions, the first in the order of the history

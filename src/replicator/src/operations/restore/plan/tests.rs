@@ -62,6 +62,18 @@ fn reinserted(content: &str, place: u64) -> Entry {
     copy
 }
 
+/// Returns a late write, which is hidden from the failover at 45 until the given time.
+fn late(text: &str, until: u64) -> Entry {
+    let timing = serde_json::from_value(serde_json::json!({"hidden": {"since": 45, "until": until}})).unwrap();
+    Entry { timing, stored: Some(Stored::At(until)), ..entry(text) }
+}
+
+fn cover(text: &str) -> Entry {
+    let mut cover = entry(text);
+    cover.version.birth.as_mut().unwrap().set_cover();
+    cover
+}
+
 fn fold(oldest_first: impl DoubleEndedIterator<Item = Entry>) -> KeyHistory {
     let mut history = KeyHistory::default();
     oldest_first.rev().for_each(|entry| history.add(&entry, TIMES));
@@ -170,9 +182,7 @@ fn an_object_keeps_its_id_if_only_markers_hide_it() {
         assert_eq!((write.method, write.keeps_version_id()), (method, method != Method::Add), "{text}");
     }
 
-    let mut cover = entry("x@60");
-    cover.version.birth.as_mut().unwrap().set_cover();
-    assert_eq!(write_of(&fold([entry("a@10"), cover].into_iter()), Pass::First).method, Method::Add);
+    assert_eq!(write_of(&fold([entry("a@10"), cover("x@60")].into_iter()), Pass::First).method, Method::Add);
     assert!(write_of(&history("a@60"), Pass::First).keeps_version_id(), "a delete changes no ID");
 }
 
@@ -192,6 +202,32 @@ fn a_resumed_restore_knows_the_markers_that_it_has_removed() {
 
     let deleted_again = fold([renewed("a@10", 110), entry("x@60-111"), entry("x@120")].into_iter());
     assert_eq!(outcome(&deleted_again, false), "Skip(Changed)");
+    let purged_again = fold([renewed("a@10-120", 110), entry("x@60-111")].into_iter());
+    assert_eq!(outcome(&purged_again, false), "Skip(Changed)");
+}
+
+#[test]
+fn no_restore_revives_a_late_write() {
+    for written in ["late@40", "late@55"] {
+        for only_undeletes in [false, true] {
+            let outcome = |entries: Vec<Entry>| outcome(&fold(entries.into_iter()), only_undeletes);
+            assert_eq!(outcome(vec![late(written, 90), cover("x@90")]), "Absent", "{written}");
+            assert_eq!(outcome(vec![entry("a@10"), late(written, 90), cover("a@90<10")]), "Keep", "{written}");
+            assert_eq!(outcome(vec![entry("a@10"), late(written, 90), entry("x@70")]), "a", "{written}");
+        }
+
+        let accepted = [entry("a@10"), late(written, 90), cover("a@90<10"), entry("late@95")];
+        assert_eq!(outcome(&fold(accepted.into_iter()), false), "a", "{written}");
+    }
+}
+
+#[test]
+fn a_late_write_that_is_covered_during_a_restore_does_not_skip_its_key() {
+    let with = |above: &str| {
+        let entries = [entry("a@10"), entry("bad@60"), late("late@70", 111), cover("bad@110<60")];
+        outcome(&fold(entries.into_iter().chain(above.split_whitespace().map(entry))), false)
+    };
+    assert_eq!([with(""), with("wanted@120")], ["a", "Skip(Changed)"]);
 }
 
 #[test]
