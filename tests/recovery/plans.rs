@@ -133,6 +133,10 @@ async fn a_bucket_that_was_created_again_names_its_lost_settings_and_a_strangers
     bob.create_bucket().bucket(BUCKET).send().await.unwrap();
     bob.put_object().bucket(BUCKET).key("index.html").body(vec![b'x'].into()).send().await.unwrap();
 
+    // No plan of this prefix has named the other owner.
+    let forced = restore(fra, &format!("{good} --prefix sal --yes --force"), 1).await;
+    assert_contains(&forced, &["REFUSED", "a restore in place could reveal"]);
+
     let refusal = restore(fra, &format!("{good} --yes"), 1).await;
     assert_contains(&refusal, &["REFUSED", "has had another owner", "--into=data-restored-"]);
     assert_contains(&paste_last(fra, &refusal, 0).await, &["RESTORED", "1 copied"]);

@@ -48,7 +48,8 @@ pub(crate) struct Args {
     /// if it is less than an hour old and has not been carried out.
     #[arg(long, value_name = "ID", requires = "to")]
     plan: Option<String>,
-    /// Go ahead despite the plan's objections, such as an empty result, a time before the recovery window or another owner.
+    /// Go ahead despite the plan's objections, such as an empty result or a time before the recovery window. This overrides
+    /// another owner only after a plan or a refusal has named that.
     #[arg(long, requires = "to")]
     force: bool,
     /// Wait this long for the peers. The restore continues afterwards.

@@ -39,6 +39,12 @@ impl Loss {
         let hlc = before.order().map_or(0, |order| order.hlc.bits());
         Some(Loss { key: key.into(), version_id: before.version.id.to_string(), hlc, is_deleted: wanted.is_none() })
     }
+
+    /// Whether approving `shown` approves this too. An age such as `2h` moves on, so a delete can have become a revert.
+    pub fn is_within(&self, shown: &Loss) -> bool {
+        let is_same_object = (&self.key, &self.version_id, self.hlc) == (&shown.key, &shown.version_id, shown.hlc);
+        is_same_object && (shown.is_deleted || !self.is_deleted)
+    }
 }
 
 /// The digest of a plan's losses, in the order of their keys.
@@ -90,7 +96,8 @@ fn last_plan<'a>(new: &RestoreReport, all: &'a [RestoreReport]) -> Option<&'a Re
     let last = all.iter().rfind(is_related)?;
 
     // Under steady writes every plan is outdated at once, so `force` overrides such a refusal once it has been shown.
-    let is_overridden = last.exceeds_approved && new.request.force;
+    // Another owner's objects are deleted only as a plan has shown.
+    let is_overridden = last.exceeds_approved && new.request.force && !last.has_other_owner;
     (last.state.is_plan() && last.digest.is_some() && !is_overridden).then_some(last)
 }
 
@@ -100,12 +107,24 @@ pub(super) fn is_within(report: &RestoreReport, plan: &ApprovedPlan) -> Option<b
     let has_new_objection =
         report.objections.len() as u64 > plan.objections || report.has_other_owner && !plan.has_other_owner;
     let (reverted, deleted) = (report.plan.reverted, report.plan.deleted);
-    if has_new_objection && report.request.force || reverted > plan.reverted || deleted > plan.deleted {
+    let has_more_losses = deleted > plan.deleted || reverted + deleted > plan.reverted + plan.deleted;
+    if has_new_objection && report.request.force || has_more_losses {
         return Some(false);
     }
 
     let has_same_keys = report.digest == plan.digest;
     (has_same_keys || reverted + deleted == 0).then_some(true)
+}
+
+/// Whether the restore was forced after a plan or a refusal had named another owner. `force` alone may have another reason.
+pub(super) fn accepts_other_owner(report: &RestoreReport) -> bool {
+    report.request.force && report.approved.as_ref().is_some_and(|plan| plan.has_other_owner)
+}
+
+/// Whether a restore has objections that `force` has not overridden.
+pub(super) fn is_opposed(report: &RestoreReport) -> bool {
+    let is_overridden = if report.has_other_owner { accepts_other_owner(report) } else { report.request.force };
+    !report.objections.is_empty() && !is_overridden
 }
 
 /// Whether two requests may write the same key. A plan writes none.
@@ -217,6 +236,33 @@ mod tests {
         assert_eq!([check(2, "digest"), check(0, "other"), check(3, "other")], [Some(true), Some(true), Some(false)]);
         assert_eq!([check(2, "other"), check(1, "other")], [None, None]);
         assert_eq!(is_within(&RestoreReport { has_other_owner: true, ..new("force") }, &plan), Some(false));
+    }
+
+    #[test]
+    fn a_planned_delete_approves_a_revert_of_the_same_object_but_not_the_reverse() {
+        let loss = |hlc, is_deleted| Loss { key: "a".into(), version_id: "null".into(), hlc, is_deleted };
+        assert!(loss(1, false).is_within(&loss(1, true)));
+        assert!(!loss(1, true).is_within(&loss(1, false)) && !loss(2, true).is_within(&loss(1, true)));
+
+        let counts = RestoreCounts { reverted: 1, ..RestoreCounts::default() };
+        let plan = ApprovedPlan { deleted: 1, ..ApprovedPlan::default() };
+        assert_eq!(is_within(&RestoreReport { plan: counts, ..new("") }, &plan), None);
+    }
+
+    #[test]
+    fn force_overrides_another_owner_only_after_a_plan_that_named_it() {
+        let objected = |has_other_owner, it| RestoreReport { has_other_owner, objections: vec!["why".into()], ..it };
+        let after = |all: &[RestoreReport], options: &str| {
+            let mut restore = objected(true, new(options));
+            restore.approved = find_plan(&restore, all).unwrap();
+            is_opposed(&restore)
+        };
+        let refusal = |of_owner, options: &str| [objected(of_owner, report("plan", RestoreState::Refused, options))];
+
+        assert!(after(&[], "force") && after(&refusal(false, ""), "force") && after(&refusal(true, ""), ""));
+        assert!(after(&refusal(false, "exceeds"), "force"));
+        assert!(!after(&refusal(true, ""), "force") && !after(&refusal(true, "exceeds"), "force"));
+        assert!(!is_opposed(&objected(false, new("force"))));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::site::Site;
 use crate::error::AdminError;
 use isthmus_backend::ProvisionRequest;
 use isthmus_backend::recovery_window::{Incarnation, Ownership};
-use isthmus_report::restore::RestoreReport;
+use isthmus_report::restore::{RestoreReport, RestoreRequest};
 
 impl Site {
     /// Whether the bucket that a restore writes in place has had another owner, or `None` if the store cannot tell.
@@ -43,6 +43,21 @@ impl Site {
         let owner = answer.and_then(|it| it.settings?.owner);
         Ok(owner.filter(|it| it.is_first_user).map(|it| it.name))
     }
+}
+
+/// Returns the objection for a result of [`Site::has_other_owner`], if that calls for one. Pure.
+pub(super) fn objection(request: &RestoreRequest, has_other_owner: Option<bool>) -> Option<String> {
+    let verb = match has_other_owner {
+        Some(false) => return None,
+        Some(true) => "has had",
+        None => "may have had",
+    };
+    let remedy = if request.force && request.apply { "; if you mean that, repeat this command" } else { "" };
+    Some(format!(
+        "bucket {} {verb} another owner since that time, so a restore in place could reveal the objects of one owner to \
+         the other, or delete them{remedy}",
+        request.bucket
+    ))
 }
 
 /// Whether any of the buckets that have had a name since `time` has had another owner than the one of that time. Returns

@@ -3,6 +3,7 @@
 use super::approval;
 use super::decisions::Decisions;
 use super::key_history::Times;
+use super::owners;
 use super::plan::{self, Pass, Step, incarnation_at};
 use super::settings::{self, Target};
 use super::site::{Site, quota_need};
@@ -219,10 +220,11 @@ impl Run {
     async fn plan(&mut self) -> Result<RestoreState, AdminError> {
         let began = Instant::now();
         let target = self.target().await?;
-        self.report.has_other_owner = self.site.has_other_owner(&self.report).await? != Some(false);
+        let has_other_owner = self.site.has_other_owner(&self.report).await?;
+        self.report.has_other_owner = has_other_owner != Some(false);
 
         // Nobody should be told to change a stranger's bucket for a restore that is refused anyway.
-        let may_write = !self.report.has_other_owner || self.report.request.force;
+        let may_write = !self.report.has_other_owner || approval::accepts_other_owner(&self.report);
         if may_write && target.as_ref().is_some_and(|it| !it.versioned) {
             let remedy = format!("isthmus bucket set {} --versioning on", self.report.request.target());
             return Err(AdminError::Conflict(format!("a restore needs versioning, to be reversible; run: {remedy}")));
@@ -241,17 +243,16 @@ impl Run {
         let is_of_team = self.is_of_team().await?;
         self.report.quota = quota_need(&self.report, &health, is_of_team);
         self.report.objections = self.objections(target.as_ref(), complete_since, &changes, &health).await;
+        self.report.objections.extend(owners::objection(&self.report.request, has_other_owner));
         self.report.exceeds_approved = !self.is_within_approved().await?;
 
         let waiting = self.jobs.restores().into_iter().filter(|it| approval::replaces(&self.report, it));
         self.report.replaces = waiting.map(|it| (it.id, it.to)).collect();
 
-        let RestoreReport { request, objections, exceeds_approved, .. } = &self.report;
-        if !request.apply {
+        if !self.report.request.apply {
             return Ok(RestoreState::Planned);
         }
-        let has_objections = !objections.is_empty() && !request.force;
-        if has_objections || *exceeds_approved || self.report.lacks_quota() {
+        if approval::is_opposed(&self.report) || self.report.exceeds_approved || self.report.lacks_quota() {
             return Ok(RestoreState::Refused);
         }
         Ok(RestoreState::Restoring)
@@ -270,7 +271,7 @@ impl Run {
         let mut own = self.decisions(Pass::First, None).await?;
         let mut unmatched = own.next_loss().await?;
         while let Some(loss) = shown.next_loss().await? {
-            if unmatched == Some(loss) {
+            if unmatched.as_ref().is_some_and(|it| it.is_within(&loss)) {
                 unmatched = own.next_loss().await?;
             }
         }
@@ -324,15 +325,8 @@ impl Run {
         changes: &[SettingChange],
         health: &StoreHealth,
     ) -> Vec<String> {
-        let RestoreReport { request, plan: counts, creates_bucket, has_other_owner, .. } = &self.report;
+        let RestoreReport { request, plan: counts, creates_bucket, .. } = &self.report;
         let mut objections = plan::objections(&self.report, complete_since);
-        if *has_other_owner {
-            objections.push(format!(
-                "bucket {} has had another owner since that time, so a restore in place could reveal the objects of one \
-                 owner to the other, or delete them",
-                request.bucket
-            ));
-        }
 
         // A new version shares the data of its source, unless that is in another bucket, at a peer or under Object Lock.
         let copies_data = request.into.is_some() || request.from.is_some() || target.is_some_and(|it| it.object_lock);
