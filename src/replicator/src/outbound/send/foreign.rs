@@ -171,6 +171,19 @@ fn state(settings: &Settings, version: &Version) -> u128 {
     Projection::of(settings).item(version).and_then(|item| item.hash).unwrap_or(0)
 }
 
+/// Whether a restore has inserted the version below newer ones, and the target could only put it on top.
+fn cannot_insert(end: &End, version: &Version) -> bool {
+    let is_reinserted = version.birth.as_ref().is_some_and(|birth| birth.reinserted_at().is_some());
+    is_reinserted && !end.target.is_mirror() && !end.target.dialect().orders_by_time()
+}
+
+/// Whether sending a restored noncurrent version would make it current at the target. It is then left out, and `hide` sends it
+/// if it ever becomes current here. The target usually still has its original.
+fn would_overtake(end: &End, known: &Known<'_>, version: &Version) -> bool {
+    let born = version.birth.as_ref().map_or(0, |birth| birth.order.hlc.bits());
+    cannot_insert(end, version) && known.rows().any(|row| row.born > born)
+}
+
 async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: &Version) -> Result<Outcome, Failed> {
     if !end.is_tidy.swap(true, Ordering::Relaxed) {
         send::abort_stale_uploads(end, route).await?;
@@ -205,10 +218,13 @@ async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: 
         known.refresh_unless_unused(&settings.prefix).await?;
     }
 
-    let is_new = known.of(version.id).is_none();
+    let is_unmapped = known.of(version.id).is_none();
+    let is_new = is_unmapped && !would_overtake(end, &known, version);
     let mut outcome = Outcome::Applied;
     if is_new {
         send_in_order(end, route, settings, &mut known, version).await?;
+    } else if is_unmapped {
+        outcome = Outcome::Superseded;
     } else {
         outcome = update(end, settings, &mut known, version, &part).await?;
     }
@@ -236,10 +252,8 @@ async fn send_in_order(
 ) -> Result<(), Failed> {
     let birth = version.birth.as_ref().expect("a live version has a creation record");
     let follows = birth.base.as_ref().is_none_or(|base| known.of(base.version_id).is_some());
-    // If the rule leaves existing objects where they are, they must not be sent as predecessors either. A version that a restore
-    // has inserted must still end up below the newer ones.
-    let is_sent_alone = !settings.existing_objects && birth.reinserted_at().is_none();
-    if follows && known.is_newest(birth.order.hlc.bits()) || is_sent_alone {
+    // If the rule leaves existing objects where they are, they must not be sent as predecessors either.
+    if follows && known.is_newest(birth.order.hlc.bits()) || !settings.existing_objects {
         return send::version(end, route, settings, known, version).await;
     }
     let order = |v: &Version| v.birth.as_ref().map(|b| b.order.clone());
@@ -247,7 +261,7 @@ async fn send_in_order(
     all.retain(|v| sends_birth(settings, v));
     all.sort_by_key(order);
     for earlier in all.iter().filter(|v| order(v) < order(version)) {
-        if settings.existing_objects && known.of(earlier.id).is_none() {
+        if known.of(earlier.id).is_none() && !would_overtake(end, known, earlier) {
             send::version(end, route, settings, known, earlier).await?;
         }
     }

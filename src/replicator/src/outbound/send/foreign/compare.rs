@@ -90,7 +90,7 @@ pub async fn page(end: &End, here: &Here<'_>, range: &KeyRange, items: &[Item]) 
                 continue;
             }
         }
-        if !is_absent_on_both(here, &difference).await? {
+        if !is_absent_on_both(end, here, &difference).await? {
             differences.push(difference);
         }
     }
@@ -184,14 +184,14 @@ async fn state_of_found(
     Ok(here.projection.item(&version).and_then(|item| item.hash))
 }
 
-/// Whether the version was purged here and is not at the target, or was born at a site whose versions the link does
-/// not send.
-async fn is_absent_on_both(here: &Here<'_>, difference: &Difference) -> Result<bool, Error> {
+/// Whether the version was purged here and is not at the target, was born at a site whose versions the link does not send, or
+/// has no place at the target.
+async fn is_absent_on_both(end: &End, here: &Here<'_>, difference: &Difference) -> Result<bool, Error> {
     let Difference::OnlyHere { key, version_id, .. } = difference else { return Ok(false) };
     let version = here.store.stat(here.bucket, key, *version_id).await.map_err(Failed::from)?;
     let is_sent = |origin: &Origin| here.projection.forward_all || *origin == here.projection.source;
     let is_of_others = |v: &Version| v.birth.as_ref().is_none_or(|birth| !is_sent(&birth.order.origin));
-    Ok(version.is_none_or(|v| !v.is_live() || super::is_copy(&v) || is_of_others(&v)))
+    Ok(version.is_none_or(|v| !v.is_live() || super::is_copy(&v) || super::cannot_insert(end, &v) || is_of_others(&v)))
 }
 
 /// Returns the versions of `key` that the journal records as sent to the external S3 target, each in the state in which it

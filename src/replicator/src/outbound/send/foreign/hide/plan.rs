@@ -115,9 +115,11 @@ impl Stack {
         let top = layers.next().filter(|top| top.status != Status::Untouched)?;
         let top_born = top.row.as_ref()?.born;
 
-        // A newer version that the target lacks is about to be sent, or is not the link's to send.
+        // A newer version that the target lacks is about to be sent, or is not the link's to send. One that a restore has
+        // inserted has the date of its original, and may have been left out.
         let counts = |version: &Version| {
-            let is_older = version.birth.as_ref().is_some_and(|birth| birth.order.hlc.bits() < top_born);
+            let birth = version.birth.as_ref();
+            let is_older = birth.is_some_and(|it| it.order.hlc.bits() < top_born || it.reinserted_at().is_some());
             let is_stored = self.0.iter().any(|layer| layer.is_copy_of(version.id));
             is_stored || is_older && (version.is_delete_marker() || can_send(version))
         };
@@ -147,7 +149,7 @@ impl Stack {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use storage_model::version::{Birth, Order, Origin, Stamp};
+    use storage_model::version::{Birth, MadeBy, Order, Origin, Stamp};
 
     /// Returns a version whose ID and date are `number`.
     fn version(number: u8, kind: VersionKind) -> Version {
@@ -173,6 +175,19 @@ mod tests {
 
     fn listed(remote_id: &str, is_marker: bool) -> RemoteVersion {
         RemoteVersion { key: "k".into(), remote_id: remote_id.into(), is_marker, etag: String::new(), size_bytes: 0 }
+    }
+
+    #[test]
+    fn a_reinserted_version_that_becomes_current_covers_its_original() {
+        let (original, newer, mut copy) =
+            (purged(object(10)), purged(version(20, VersionKind::DeleteMarker)), object(11));
+        let birth = copy.birth.as_mut().unwrap();
+        (birth.order.hlc, birth.made_by) = (Hlc::from_millis(10), MadeBy::COPY);
+        birth.set_reinserted_at(Hlc::from_millis(30));
+
+        let history = History::new(vec![original.clone(), copy.clone(), newer.clone()]);
+        let stack = Stack::new(&[], &[row(&original, 10), row(&newer, 20)], &history);
+        assert_eq!(stack.cover(&history, |_| true), Some(Cover::Object(&copy)));
     }
 
     #[test]
