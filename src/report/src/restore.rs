@@ -290,7 +290,7 @@ impl RestoreReport {
 
         // A report without a digest is from release 0.4.0, which restores objects differently.
         let returned = counts.reverted + counts.undeleted + counts.versions;
-        if returned == 0 || self.digest.is_none() {
+        if returned + counts.new_ids == 0 || self.digest.is_none() {
             return lines;
         }
 
@@ -305,9 +305,10 @@ impl RestoreReport {
             number => format!("{number} get a new version ID."),
         };
         lines.push(format!("Restored objects keep their Last-Modified, and begin a new expiry period. {ids}"));
-        if !self.peers.is_empty() {
+        if counts.new_ids > 0 && !self.peers.is_empty() {
             lines.push(
-                "Any peer on release 0.4.0 or on an external store shows the date of the restore instead.".into(),
+                "An S3 target, an external store or a peer on release 0.4.0 can show a new version with another date."
+                    .into(),
             );
         }
         lines

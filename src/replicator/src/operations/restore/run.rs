@@ -504,13 +504,16 @@ impl Run {
                 self.report.changed_settings.push(warning);
             }
         }
-        self.site.compare_peers(&self.report).await
+        self.site.compare_peers(&mut self.report).await
     }
 
     /// Decides the final state by comparing each site's objects with the restored time.
     async fn compare(&mut self) -> Result<RestoreState, AdminError> {
         // The peers come first. That waits for their latest writes, so a rival restore has arrived when this site is read.
+        let new_ids = self.report.done.new_ids;
         let mut comparison = match self.finish_at_peers().await {
+            // The peers must get the copies that this comparison has called for, before the next one.
+            Ok(_) if self.report.done.new_ids > new_ids => return Ok(RestoreState::Waiting),
             Ok(comparison) => comparison,
             Err(Obstacle::Store(error)) => return Err(error),
             Err(Obstacle::Peer(why)) => {

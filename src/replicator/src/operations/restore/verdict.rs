@@ -1,14 +1,21 @@
 //! Compares the objects of each peer with this site's, once a restore has written everything.
 //!
 //! This site is then compared with the restored time. Together, the two say whether every site is as it was.
+use super::key_history::{Times, object, size};
 use super::site::Site;
 use crate::error::AdminError;
 use crate::outbound::compare::current::{CurrentObjects, Error};
 use crate::outbound::walk::Walk;
-use futures::StreamExt;
+use futures::{StreamExt, future};
+use isthmus_backend::Error as StoreError;
 use isthmus_link::current::{Cause, Mismatch, Side};
 use isthmus_peer::channel::CallError;
 use isthmus_report::restore::{RestoreComparison, RestoreReport};
+use storage_model::version::Tags;
+use storage_object::copies::{Restore, RestoreSource, Restored};
+
+/// This many copies share the syncs of the drives.
+const COPIES_AT_ONCE: usize = 16;
 
 /// Why the comparison with the peers has no result yet.
 pub(super) enum Obstacle {
@@ -18,10 +25,11 @@ pub(super) enum Obstacle {
 }
 
 impl Site {
-    /// Compares the restored keys with every other site to which a link sends them.
-    pub(super) async fn compare_peers(&self, report: &RestoreReport) -> Result<RestoreComparison, Obstacle> {
-        let bucket = report.request.target();
-        let prefix = report.request.prefix.as_str();
+    /// Compares the restored keys with every other site to which a link sends them. If that calls for copies, they are
+    /// counted in `report`, and the result is outdated.
+    pub(super) async fn compare_peers(&self, report: &mut RestoreReport) -> Result<RestoreComparison, Obstacle> {
+        let request = report.request.clone();
+        let (bucket, prefix) = (request.target(), request.prefix.as_str());
         let mut found = RestoreComparison::default();
 
         for link in self.status.links.active() {
@@ -62,11 +70,17 @@ impl Site {
                     Some(Err(Error::PeerDown)) => return Err(unanswered("it is down")),
                     Some(Err(Error::Store(error))) => return Err(Obstacle::Store(error.into())),
                 };
+
+                let mut expired = Vec::new();
                 for mismatch in &mismatches {
                     if let Some(why) = difference(mismatch, report.to) {
                         found.add(&mismatch.key, format!("at {name}, {why}"));
                     }
+                    if is_expired_there(mismatch) {
+                        expired.push(mismatch.key.clone());
+                    }
                 }
+                self.copy_all_unhidden(report, &expired).await.map_err(Obstacle::Store)?;
             }
         }
 
@@ -74,6 +88,64 @@ impl Site {
         found.peers.dedup();
         Ok(found)
     }
+
+    /// Adds a copy of each of these objects that came back by the removal of its markers, which cannot help a peer that no longer
+    /// has the version.
+    async fn copy_all_unhidden(&self, report: &mut RestoreReport, keys: &[String]) -> Result<(), AdminError> {
+        let (bucket, to) = (report.request.target().to_owned(), report.to);
+        for some in keys.chunks(COPIES_AT_ONCE) {
+            let mut copies = Vec::new();
+            for key in some {
+                copies.push(self.copy_unhidden(&bucket, key, to));
+            }
+
+            let mut failure = None;
+            for copied in future::join_all(copies).await {
+                match copied {
+                    Ok(Some(size_bytes)) => {
+                        report.done.new_ids += 1;
+                        report.done.bytes += size_bytes;
+                        report.written_at = Some(self.status.clock.now_millis());
+                    }
+                    Ok(None) => {}
+                    Err(error) => failure = Some(error),
+                }
+            }
+            if let Some(error) = failure {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies a key's current object if a restore has removed its markers after `to`, and returns its size. Clients here read the
+    /// same as before. The copy has no such mark, so it is never copied again.
+    async fn copy_unhidden(&self, bucket: &str, key: &str, to: u64) -> Result<Option<u64>, AdminError> {
+        let history = self.history(bucket, None).keys(key, None).take(key, Times { to, began_at: to }).await?;
+        let Some(current) = object(&history.current) else { return Ok(None) };
+        let renewed_at = current.version.tags.as_ref().and_then(Tags::renewed_at);
+        if renewed_at.is_none_or(|at| at.millis() <= to) {
+            return Ok(None);
+        }
+
+        let source = RestoreSource::Stored { bucket: bucket.into(), id: current.source_id() };
+        let expected = current.order().cloned();
+        let request = Restore { bucket: bucket.into(), key: key.into(), expected, source, tags: None, is_cover: false };
+        match self.status.store.restore_version(request, None).await {
+            Ok(Restored::Written) => Ok(Some(size(&current.version))),
+            Err(error @ StoreError::Unavailable(_)) => Err(error.into()),
+            // The key stays a difference, for example under a full quota.
+            _ => Ok(None),
+        }
+    }
+}
+
+/// Whether the peer's lifecycle rules have hidden or deleted an object that this site may serve. Pure.
+fn is_expired_there(mismatch: &Mismatch) -> bool {
+    matches!(
+        (mismatch.cause, mismatch.side),
+        (Cause::Expired | Cause::Archived, Side::Here) | (Cause::Cancelled | Cause::Purged, Side::There)
+    )
 }
 
 /// Says how a peer's key differs, or returns `None` if the rules let it differ in that way at the restored time too. Pure.
@@ -100,6 +172,23 @@ fn difference(mismatch: &Mismatch, to: u64) -> Option<&'static str> {
 mod tests {
     use super::*;
     use storage_model::version::{Hlc, Order, Origin, VersionId};
+
+    #[test]
+    fn no_copy_replaces_a_clients_change_or_an_expiry_that_stands() {
+        let version = Order { hlc: Hlc::from_millis(10), origin: Origin::new("fra"), version_id: VersionId::NULL };
+        for (cause, side, expected) in [
+            (Cause::Expired, Side::Here, true),
+            (Cause::Purged, Side::There, true),
+            (Cause::Expired, Side::There, false),
+            (Cause::Unexpired, Side::Here, false),
+            (Cause::ChangedAtDestination, Side::There, false),
+            (Cause::Pending, Side::Here, false),
+        ] {
+            let mismatch =
+                Mismatch { key: "key".into(), side, cause, version: version.clone(), rule: None, hiding: None };
+            assert_eq!(is_expired_there(&mismatch), expected, "{cause:?} {side:?}");
+        }
+    }
 
     #[test]
     fn a_peer_may_only_differ_as_it_did_at_that_time() {
