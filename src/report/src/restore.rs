@@ -190,6 +190,9 @@ pub struct RestoreReport {
     /// Whether the bucket has had another owner since that time, which is one of the `objections`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_other_owner: bool,
+    /// Whether the restored objects get the date of the restore, because this site's store has release 0.4.0.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub loses_dates: bool,
     /// How much of the bucket's quota the plan needs; absent if no quota limits it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<QuotaNeed>,
@@ -304,7 +307,12 @@ impl RestoreReport {
             1 => "1 gets a new version ID.".into(),
             number => format!("{number} get a new version ID."),
         };
-        lines.push(format!("Restored objects keep their Last-Modified, and begin a new expiry period. {ids}"));
+        let dates = if self.loses_dates {
+            "get a new Last-Modified, because this site's store has release 0.4.0"
+        } else {
+            "keep their Last-Modified"
+        };
+        lines.push(format!("Restored objects {dates}, and begin a new expiry period. {ids}"));
         if counts.new_ids > 0 && !self.peers.is_empty() {
             lines.push(
                 "An S3 target, an external store or a peer on release 0.4.0 can show a new version with another date."

@@ -200,6 +200,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_new_version_can_have_another_date() {
+        let text = |new_ids, loses_dates| {
+            let mut report = RestoreReport { peers: vec!["ams".into()], loses_dates, ..plan("docs") };
+            (report.done.undeleted, report.done.new_ids) = (1, new_ids);
+            report.consequences().concat()
+        };
+
+        assert!(text(0, false).ends_with("All keep their version IDs."));
+        assert!(text(1, false).contains("keep their Last-Modified") && text(1, false).ends_with("with another date."));
+        assert!(text(1, true).contains("get a new Last-Modified"));
+    }
+
+    #[test]
     fn a_plan_leads_to_itself_or_for_another_owner_to_a_copy() {
         assert_eq!(plan("docs").next_request().plan.as_deref(), Some("100-0123abcd"));
         assert_eq!(RestoreReport { digest: None, ..plan("docs") }.next_request().plan, None);

@@ -52,10 +52,9 @@ pub(super) fn objection(request: &RestoreRequest, has_other_owner: Option<bool>)
         Some(true) => "has had",
         None => "may have had",
     };
-    let remedy = if request.force && request.apply { "; if you mean that, repeat this command" } else { "" };
     Some(format!(
         "bucket {} {verb} another owner since that time, so a restore in place could reveal the objects of one owner to \
-         the other, or delete them{remedy}",
+         the other, or delete them",
         request.bucket
     ))
 }

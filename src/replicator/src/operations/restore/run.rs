@@ -8,7 +8,7 @@ use super::plan::{self, Pass, Step, incarnation_at};
 use super::settings::{self, Target};
 use super::site::{Site, quota_need};
 use super::verdict::Obstacle;
-use super::write::{BYTES_AT_ONCE, Writer};
+use super::write::{BYTES_AT_ONCE, Writer, is_of_old_store};
 use crate::error::AdminError;
 use crate::operations::jobs::Jobs;
 use crate::sharing::members::Sharing;
@@ -241,6 +241,8 @@ impl Run {
 
         let health = self.site.status.store.health().await?.unwrap_or_default();
         let is_of_team = self.is_of_team().await?;
+        let own = self.site.history(&self.report.request.bucket, None).overview().await?;
+        self.report.loses_dates = own.incarnations.iter().any(is_of_old_store);
         self.report.quota = quota_need(&self.report, &health, is_of_team);
         self.report.objections = self.objections(target.as_ref(), complete_since, &changes, &health).await;
         self.report.objections.extend(owners::objection(&self.report.request, has_other_owner));

@@ -14,7 +14,7 @@ use isthmus_report::restore::RestoreRequest;
 use std::sync::Arc;
 use storage_model::version::{Birth, Order, Version};
 use storage_object::copies::{Restore, RestoreSource, Restored};
-use storage_object::recovery_window::source_id;
+use storage_object::recovery_window::{Incarnation, source_id};
 use storage_object::{AppliedLifecycle, Body};
 use tokio::sync::Semaphore;
 
@@ -38,13 +38,18 @@ enum Place<'a> {
     OfOriginal,
 }
 
+/// Whether the store has release 0.4.0, which reports no owner. It can only restore by copies with new dates.
+pub(super) fn is_of_old_store(bucket: &Incarnation) -> bool {
+    bucket.owner.is_none()
+}
+
 /// Whether an object that only delete markers hide can come back by their removal, here and at every destination.
 pub(super) async fn may_remove_markers(site: &Site, bucket: &str) -> Result<bool, AdminError> {
     // Only a recovery window keeps the removed markers, without which the past would change.
     let store = &*site.status.store;
     let latest = RecoverableData(store).incarnations(bucket).await?.pop();
-    let has_window = latest.is_some_and(|it| it.deleted_millis.is_none() && it.complete_since_millis.is_some());
-    if !has_window {
+    let has_window = |it: &Incarnation| it.deleted_millis.is_none() && it.complete_since_millis.is_some();
+    if latest.is_none_or(|it| !has_window(&it) || is_of_old_store(&it)) {
         return Ok(false);
     }
 
