@@ -336,6 +336,17 @@ impl Run {
             objections.extend(self.site.shortages(&self.report, health).await);
         }
 
+        // Most external stores order versions by their arrival.
+        if counts.versions > 0 {
+            objections.extend(self.site.members.select(|member, known| {
+                let is_external = known.contact.there.is_some_and(|there| there.is_external);
+                let peer = &member.peer;
+                (is_external && self.report.peers.contains(peer)).then(|| {
+                    format!("{peer} is on an external store, whose clients may briefly read each earlier version")
+                })
+            }));
+        }
+
         // New objects get the bucket's present settings. A bucket that is created again gets those of the restored time.
         let adds_objects = counts.reverted + counts.undeleted + counts.versions > 0;
         if adds_objects && !creates_bucket {
