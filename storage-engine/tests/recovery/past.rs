@@ -25,7 +25,7 @@ impl Rig {
 
     /// Restores the key `k` over its latest version.
     async fn restore(&self, source: RestoreSource) -> Restored {
-        let latest = self.list(VERSIONED, true, 1_000).await.into_iter().next();
+        let latest = self.list(VERSIONED, true, 1_000).await.unwrap().into_iter().next();
         let expected = latest.and_then(|it| it.birth).map(|birth| birth.order);
         let restore =
             Restore { bucket: VERSIONED.into(), key: "k".into(), expected, source, tags: None, is_cover: false };

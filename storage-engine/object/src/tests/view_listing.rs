@@ -12,8 +12,8 @@ use storage_core::clock::ManualClock;
 use storage_drive::interface::Drive;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Hlc, Origin, Version, VersionId};
-use storage_test_support::memory::MemoryDrive;
 use storage_test_support::Dice;
+use storage_test_support::memory::MemoryDrive;
 
 const BUCKET: &str = "bucket";
 const START_MILLIS: u64 = 1_800_000_000_000;

@@ -37,7 +37,7 @@ impl Copies {
         let quota = QuotaWrite::Restore { key, size_bytes: birth.size_bytes };
         let mut birth = Birth { order, guards, ..birth.clone() };
         birth.set_reinserted_at(now.hlc);
-        birth.set_visible_at(now.hlc.millis());
+        birth.set_visible_at(operations.sets.clock.history_millis());
         let version = copy_of(source, restore, birth);
 
         let admitted = operations.coordinator.admit(&bucket.name, &version, Change::Object).await?;

@@ -83,7 +83,7 @@ impl Copies {
         let (operations, writer) = (&self.operations, &self.operations.writer);
         let admitted = operations.coordinator.admit(&bucket.name, marker, Change::Purge).await?;
 
-        let stamp = writer.stamp(operations.sets.clock.stamp(marker.max_hlc())).removing(marker).restoring();
+        let stamp = writer.visible_stamp(operations.sets.clock.stamp(marker.max_hlc())).removing(marker).restoring();
         writer.keep(bucket, marker, &stamp).await?;
         let purge = Version { purges: stamp.into(), ..Version::blank(&marker.key, marker.id) };
         writer.join(bucket.id, purge.clone(), marker, None).await?;
