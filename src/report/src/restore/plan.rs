@@ -224,4 +224,29 @@ mod tests {
         assert_eq!((into.as_deref(), versions, force), (Some("docs-restored-dcba32"), false, false));
         assert_eq!(copy(&"a".repeat(63)).target().len(), 63);
     }
+
+    #[test]
+    fn the_golden_report_keeps_every_field_of_its_plan() {
+        let approved = serde_json::json!({
+            "id": "first", "to": 50, "began_at": 90, "digest": "ab", "reverted": 1, "deleted": 2, "objections": 3,
+            "has_other_owner": true,
+        });
+        let quota = serde_json::json!({
+            "bytes": {"limit": 10, "needed": 11}, "objects": {"limit": 4, "needed": 3}, "is_of_team": true,
+        });
+        let golden = serde_json::json!({
+            "request": {"plan": "first"}, "plan": {"new_ids": 6}, "digest": "cd", "approved": approved, "quota": quota,
+            "exceeds_approved": true, "has_other_owner": true, "loses_dates": true, "replaces": {"waiting": 40},
+        });
+        let report: RestoreReport = serde_json::from_value(golden.clone()).unwrap();
+        assert_eq!((report.request.plan.as_deref(), report.plan.new_ids), (Some("first"), 6));
+        assert!(report.exceeds_approved && report.has_other_owner && report.loses_dates && report.lacks_quota());
+
+        let written = serde_json::to_value(&report).unwrap();
+        for field in ["digest", "approved", "quota", "exceeds_approved", "has_other_owner", "loses_dates", "replaces"] {
+            assert_eq!(written[field], golden[field], "{field}");
+        }
+        assert_eq!(written["request"]["plan"], golden["request"]["plan"]);
+        assert_eq!(written["plan"]["new_ids"], golden["plan"]["new_ids"]);
+    }
 }

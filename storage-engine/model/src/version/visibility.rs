@@ -169,4 +169,41 @@ mod tests {
         read.set_succession(None);
         assert_eq!(read, Birth::blank(order(30), VersionKind::DeleteMarker));
     }
+
+    #[test]
+    fn the_golden_birth_has_its_wall_clock_in_field_21_and_its_succession_in_field_22() {
+        let parts: [&[u8]; 5] = [
+            b"\xa2\x15\x19\x13\x88\x16\x58\x2f",
+            b"\xa3\x01\xa1\x63ams\x14\x02\x58\x1e",
+            b"\xa3\x01\x1a\x00\x0a\x00\x00\x02\x63fra\x03\x50",
+            &[1; 16],
+            b"\x03\x1a\x00\x0f\x00\x00",
+        ];
+        let golden = parts.concat();
+        let lost = BTreeMap::from([("ams".to_owned(), 20)]);
+        let succession = Succession { lost, seen: Some(order(10)), seen_tags: Hlc::from_millis(15) };
+
+        let mut birth = Birth::blank(order(30_000), VersionKind::Object);
+        birth.note_wall_clock(5_000);
+        birth.set_succession(Some(&succession));
+        assert_eq!(birth.unknown.to_bytes(), golden);
+
+        birth.unknown = Fields::parse(&golden).unwrap();
+        assert_eq!((birth.visible_at(), birth.succession()), (Some(5_000), Some(succession)));
+    }
+
+    #[test]
+    fn the_golden_stamp_of_tags_has_a_succession_without_a_version() {
+        let golden: &[u8] = b"\xa2\x15\x19\x13\x88\x16\x4e\xa2\x01\xa1\x63ams\x14\x03\x1a\x00\x0f\x00\x00";
+        let lost = BTreeMap::from([("ams".to_owned(), 20)]);
+        let succession = Succession { lost, seen: None, seen_tags: Hlc::from_millis(15) };
+
+        let mut stamp = Stamp::new(Hlc::from_millis(30_000), Origin::new("fra"));
+        stamp.note_wall_clock(5_000);
+        stamp.set_succession(&succession);
+        assert_eq!(stamp.unknown.to_bytes(), golden);
+
+        stamp.unknown = Fields::parse(golden).unwrap();
+        assert_eq!((stamp.visible_millis(), stamp.succession()), (5_000, Some(succession)));
+    }
 }

@@ -193,3 +193,19 @@ pub fn has_delivered(site: &str, before: &Group, next: &Group) -> bool {
     let is_target = next.term.active.as_ref() == Some(&next.site);
     has_returned || (has_voted && is_committed && is_target)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_golden_times_of_earlier_terms_are_read_and_written() {
+        let golden = concat!(
+            r#"{"confirms_start":false,"owing":[],"accepted_loss":null,"skipped":[0,[]],"#,
+            r#""active_since":7,"inherited_term_at":5}"#
+        );
+        let local: Local = serde_json::from_str(golden).unwrap();
+        assert_eq!((local.active_since, local.inherited_term_at), (Some(7), Some(5)));
+        assert_eq!(serde_json::to_string(&local).unwrap(), golden);
+    }
+}

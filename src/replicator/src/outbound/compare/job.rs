@@ -232,4 +232,15 @@ mod tests {
         assert!(!request.is_same_work(&JobRequest { prefix: "a/".into(), ..request.clone() }));
         assert!(!request.is_same_work(&JobRequest { repair: true, ..request.clone() }));
     }
+
+    #[test]
+    fn the_golden_cancellation_of_a_restore_may_have_a_reason() {
+        for (golden, error) in [("true", None), (r#""replaced""#, Some("replaced"))] {
+            let states = [("restore/1", r#"{"id":"1","state":"waiting"}"#), ("restore/1/cancelled", golden)];
+            let jobs = JobEntries::of(&states.map(|(subject, state)| (subject.to_string(), state.to_string())));
+            let restores = jobs.restores();
+            let read = Vec::from_iter(restores.iter().map(|it| (it.state, it.error.as_deref())));
+            assert_eq!(read, [(RestoreState::Cancelled, error)]);
+        }
+    }
 }

@@ -414,4 +414,21 @@ mod tests {
             assert_eq!((past.entry.version.tags.unwrap().set, past.is_certain), (set(value), is_certain), "at {time}");
         }
     }
+
+    #[test]
+    fn the_golden_entry_says_who_removed_it_and_what_replaced_its_tags() {
+        let mut entry = object(VersionId::from_bytes([1; 16]), 10);
+        let set = BTreeMap::from([("a".to_owned(), "b".to_owned())]);
+        entry.earlier_tags = vec![EarlierTags { since_millis: 10, until_millis: 20, replaced_by: 20 << 16, set }];
+        entry.timing = Timing { removed_by: Some("ams".into()), ..Timing::default() };
+
+        let golden = concat!(
+            r#","earlier_tags":[{"since_millis":10,"until_millis":20,"replaced_by":1310720,"set":{"a":"b"}}]"#,
+            r#","timing":{"removed_by":"ams"}}"#
+        );
+        let text = serde_json::to_string(&entry).unwrap();
+        assert!(text.ends_with(golden), "{text}");
+        let read: Entry = serde_json::from_str(&text).unwrap();
+        assert_eq!((read.earlier_tags, read.timing), (entry.earlier_tags, entry.timing));
+    }
 }

@@ -100,6 +100,7 @@ impl Buckets {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::Set;
 
     #[test]
     fn an_offset_holds_until_the_next_one() {
@@ -108,5 +109,21 @@ mod tests {
         assert_eq!(steps.map(|(since, ahead)| clocks.add("ams", since, ahead)), [false, true, false, true]);
         assert_eq!([9, 10, 19, 20].map(|at| clocks.ahead_millis("ams", at)), [0, -700, -700, 0]);
         assert_eq!(clocks.ahead_millis("waw", 15), 0);
+    }
+
+    #[tokio::test]
+    async fn the_golden_offsets_are_read_and_written() {
+        let set = Set::new();
+        let fields = [("ams".to_owned(), "[[10,-700]]".to_owned())].into();
+        let golden = DocumentContent { fields, ..Default::default() };
+        Box::pin(set.start().buckets.system.put_document("peer-clocks", &golden)).await.unwrap();
+
+        let store = set.start();
+        let clocks = store.buckets.peer_clocks().await.unwrap();
+        assert_eq!([9, 10].map(|at| clocks.ahead_millis("ams", at)), [0, -700]);
+
+        Box::pin(store.buckets.note_peer_clock("ams", 20, 300)).await.unwrap();
+        let saved = Box::pin(store.buckets.system.document("peer-clocks")).await.unwrap().unwrap();
+        assert_eq!(saved.content.fields["ams"], "[[10,-700],[20,300]]");
     }
 }

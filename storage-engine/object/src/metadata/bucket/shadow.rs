@@ -239,3 +239,24 @@ impl Buckets {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::Set;
+
+    #[tokio::test]
+    async fn the_golden_irregular_date_is_read_and_written() {
+        let set = Set::new();
+        let fields = [("irregular_millis".to_owned(), "600000".to_owned())].into();
+        let golden = DocumentContent { fields, ..Default::default() };
+        Box::pin(set.start().buckets.system.put_document("recoverable/photos", &golden)).await.unwrap();
+
+        let store = set.start();
+        assert_eq!(store.buckets.irregular_millis("photos").await.unwrap(), 600_000);
+
+        Box::pin(store.buckets.note_irregular("photos", 700_000)).await.unwrap();
+        let saved = Box::pin(store.buckets.system.document("recoverable/photos")).await.unwrap().unwrap();
+        assert_eq!(saved.content.fields["irregular_millis"], "1200000");
+    }
+}

@@ -92,4 +92,19 @@ mod tests {
             assert_eq!(set.start().buckets.site_horizon().await.unwrap(), after_restart);
         }
     }
+
+    #[tokio::test]
+    async fn the_golden_horizon_is_read_and_written() {
+        let set = Set::new();
+        let fields = [("until_millis".to_owned(), "20".to_owned())].into();
+        let golden = DocumentContent { fields, ..Default::default() };
+        Box::pin(set.start().buckets.system.put_document("site-horizon", &golden)).await.unwrap();
+
+        let store = set.start();
+        assert_eq!(store.buckets.site_horizon().await.unwrap(), 20);
+
+        Box::pin(store.buckets.note_site_horizon(5)).await.unwrap();
+        let saved = Box::pin(store.buckets.system.document("site-horizon")).await.unwrap().unwrap();
+        assert_eq!(saved.content.fields["until_millis"], "5");
+    }
 }

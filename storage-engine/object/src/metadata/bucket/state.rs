@@ -472,3 +472,15 @@ impl Bucket {
         self.lock.ok_or_else(|| Error::LockMissing(self.name.clone()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_golden_sharing_awaits_objects() {
+        let sharing: Sharing = serde_json::from_str(r#"{"awaits_objects":true}"#).unwrap();
+        assert_eq!(sharing, Sharing { awaits_objects: true, ..Sharing::default() });
+        assert!(serde_json::to_string(&sharing).unwrap().contains(r#""awaits_objects":true"#));
+    }
+}

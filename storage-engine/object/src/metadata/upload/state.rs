@@ -271,3 +271,28 @@ fn guards_of(text: &str) -> Option<Guards> {
 fn order_of(text: &str) -> Option<Order> {
     Order::from_fields(Fields::parse(&BASE64.decode(text).ok()?).ok()?).ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_golden_visibility_of_an_upload_reaches_its_version() {
+        let golden = [
+            ("state", "completing"),
+            ("upload", "id"),
+            ("key", "cat"),
+            ("initiated_millis", "1"),
+            ("order", "owEaAAoAAAJjZnJhA1ABAQEBAQEBAQEBAQEBAQEB"),
+            ("visibility", "oRUZE4g="),
+        ];
+        let fields = BTreeMap::from(golden.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let order = Order { hlc: Hlc::ZERO, origin: Origin::new("fra"), version_id: VersionId::NULL };
+        let content = DocumentContent { fields, ..DocumentContent::default() };
+        let document = SystemDocument { key: String::new(), order, content };
+
+        let upload = UploadDocument::from_document(&document).unwrap();
+        assert_eq!(upload.version(upload.whole().unwrap()).birth.unwrap().visible_at(), Some(5_000));
+        assert_eq!(upload.to_content().fields["visibility"], document.content.fields["visibility"]);
+    }
+}
