@@ -226,9 +226,11 @@ pub struct RestoreReport {
 }
 
 impl RestoreReport {
-    /// Returns the request that undoes this restore, if it may have changed anything.
+    /// Returns the request that undoes this restore, if it may have changed a current object. No restore removes the
+    /// earlier versions that one has brought back.
     pub fn undo(&self) -> Option<RestoreRequest> {
-        let has_written = self.done.changes() > 0 || self.state == RestoreState::Cancelled && self.request.apply;
+        let has_written =
+            self.done.changes() > self.done.versions || self.state == RestoreState::Cancelled && self.request.apply;
         let is_copy = self.creates_bucket && self.request.into.is_some();
         (has_written && !is_copy).then(|| RestoreRequest {
             bucket: self.request.target().into(),
