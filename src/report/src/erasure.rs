@@ -104,7 +104,7 @@ impl Obstacle {
     /// Returns a clause to follow the site's name. A site's own words could name a key, which a status must not.
     fn clause(self) -> &'static str {
         match self {
-            Obstacle::Unavailable => "which is unavailable",
+            Obstacle::Unavailable => "which was unavailable at the last attempt and is tried again while connected",
             Obstacle::Traces => "whose drives or tiers may still have the data",
             Obstacle::NeedsAdministrator => "where only its own administrator can erase",
             Obstacle::Locked => "where Object Lock protects versions",
@@ -193,7 +193,7 @@ mod tests {
     fn a_status_names_the_awaited_site_and_no_key() {
         let all = conditions("fra", &[golden(), golden()]);
         let [Condition { message, .. }] = &all[..] else { panic!("{all:?}") };
-        assert!(message.starts_with("2 erasures in people are waiting for ams, which is unavailable"), "{message}");
+        assert!(message.starts_with("2 erasures in people are waiting for ams, which was unavailable"), "{message}");
         assert!(message.ends_with("--assume-erased ams --yes") && !message.contains("ann"), "{message}");
     }
 }
