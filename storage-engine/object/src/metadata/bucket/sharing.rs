@@ -212,14 +212,16 @@ impl Buckets {
     /// Writes the tombstones of a shared bucket that is about to be deleted.
     pub(crate) async fn note_deletion(&self, held: &StoredBucket) -> Result<(), Error> {
         let Some(sharing) = &held.sharing else { return Ok(()) };
-        // The client has never seen the objects of the peer's bucket, so it cannot mean that one.
-        if sharing.awaits_objects {
-            return Ok(());
-        }
-
         let change = |deletions: &mut Deletions| {
             deletions.confirmed = trim(deletions.tombstones(Some(held.bucket.id)), None);
-            deletions.last = tombstones_for(&sharing.ids, &deletions.confirmed, self.system.sets.clock.now_millis());
+
+            // The client has never seen the objects of the peer's bucket, so it cannot mean that one. An attempt that lost
+            // the race with the merge may have left tombstones, which would now cover the peer's bucket too.
+            deletions.last = if sharing.awaits_objects {
+                Generations::default()
+            } else {
+                tombstones_for(&sharing.ids, &deletions.confirmed, self.system.sets.clock.now_millis())
+            };
             deletions.last_id = held.bucket.id.0.to_string();
         };
         self.change_deletions(&held.bucket.name, &change).await
