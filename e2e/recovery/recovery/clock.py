@@ -49,8 +49,8 @@ class Clock:
     def now(self) -> float:
         return time.time() + self._offsets[WALL]
 
-    def now_at(self, site: str) -> float:
-        return time.time() + self._of_sites[site][WALL]
+    def seconds_ahead(self, site: str) -> int:
+        return self._of_sites.get(site, self._offsets)[WALL] - self._offsets[WALL]
 
     def date(self) -> datetime:
         return datetime.fromtimestamp(self.now(), UTC)

@@ -93,7 +93,9 @@ def _restore_with_shift(world: World, bucket: str, seconds: int) -> None:
                 own.await_agreement(world, unrelated)
                 own.put(world, site, bucket, "a", "b")
                 own.put(world, behind, bucket, "c", "d")
-                moment = own.record(world, bucket, clock_of=site)
+                # A site knows its peer's clock only to a fraction of a second.
+                world.clock.pause()
+                moment = own.record(world, bucket)
 
                 for writer, overwritten, purged in ((site, "a", "c"), (ahead, "d", "b")):
                     own.put(world, writer, bucket, overwritten)

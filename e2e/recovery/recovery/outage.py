@@ -7,6 +7,7 @@ from functools import partial
 from random import Random
 
 from harness.expect import Failure, expect, log
+from harness.process import parallel
 from harness.s3 import RequestFailed, translated_errors
 
 from . import interruptions, own, roles, views
@@ -23,6 +24,7 @@ NAMES = ("pack", "config", "new", "index", "contested")
 KEYS = [f"{folder}/{name}" for folder in FOLDERS for name in NAMES]
 SKEWS_SECONDS = (3, 25)
 MOMENTS_OF_OUTAGE = 2
+READERS = 16
 
 
 def lost_site_ahead(world: World) -> None:
@@ -45,7 +47,7 @@ def _run(world: World, bucket: str, lost: Site, survivor: Site, ahead: Site) -> 
         own.await_agreement(world, bucket)
         world.clock.hurry(skew_seconds)
         roles.switch(lost, lost)
-        past = _Past(world, bucket, lost, skew_seconds)
+        past = _Past(world, bucket, lost)
 
         past.write(put=("pack", "config"))
         own.await_agreement(world, bucket)
@@ -78,7 +80,6 @@ def _lose(world: World, past: "_Past", survivor: Site) -> None:
     past.write(put=("index",))
     past.look()
 
-    past.outlast_skew()
     with past.in_outage():
         past.write(put=("contested", "index"))
     past.look()
@@ -116,12 +117,11 @@ def _decide(past: "_Past") -> None:
 class _Past:
     """Records what the active site serves after every step, and compares views and restores with that."""
 
-    def __init__(self, world: World, bucket: str, active: Site, skew_seconds: int) -> None:
+    def __init__(self, world: World, bucket: str, active: Site) -> None:
         self.bucket = bucket
         self.active = active
         self.timeline = Timeline()
         self._world = world
-        self._skew_seconds = skew_seconds
         # It is used as often as the timing demands, so the events must not share it.
         self._random = Random(world.random.random())
         self._moments: list[int] = []
@@ -132,12 +132,7 @@ class _Past:
         self._drawn_until = self.now()
 
     def now(self) -> int:
-        return int(self._world.clock.now_at(self.active.name) * 1000)
-
-    def outlast_skew(self) -> None:
-        """Lets every clock reach the time that the fastest one shows now."""
-        self._world.clock.hurry(self._skew_seconds)
-        self._await_active()
+        return int(self._world.clock.now() * 1000)
 
     def write(self, put: tuple[str, ...], delete: tuple[str, ...] = ()) -> None:
         """Changes these names in every folder, in a random order."""
@@ -160,12 +155,10 @@ class _Past:
     @contextmanager
     def handing_over(self, successor: Site, lost_at: int | None = None) -> Iterator[None]:
         """No site serves while the role moves, so such a moment may have the state of either, but not a mix."""
-        left = lost_at or self.now()
+        began = lost_at or self.now()
         self.active = successor
-        began = self.now()
         yield
-        self._add(f"the move to {successor}", min(left, began), max(left, self.now()))
-        self._drawn_until = min(self._drawn_until, began)
+        self._add(f"the move to {successor}", began, self.now())
 
     @contextmanager
     def in_outage(self) -> Iterator[None]:
@@ -192,35 +185,40 @@ class _Past:
 
         self.reread()
         if must_answer:
-            self.outlast_skew()
             for moment in self._moments:
                 for site in self._world.sites:
                     self._await_view(moment, site)
 
     def reread(self) -> None:
         """A site may be unable to know a moment yet. Whatever it answers must be true, and final."""
-        for moment in self._moments:
-            for site in self._world.sites:
-                if site.is_awake:
-                    for key in (None, self._random.choice(KEYS)):
-                        with suppress(Failure):
-                            self._read(moment, site, key)
+
+        def ask(moment: int, site: Site, key: str) -> None:
+            for asked in (None, key):
+                with suppress(Failure):
+                    self._read(moment, site, asked)
+
+        pairs = [(moment, site) for moment in sorted(set(self._moments)) for site in self._world.sites if site.is_awake]
+        for moment, site in pairs:
+            with suppress(Failure):
+                self._open(moment, site)
+        # A site holds a request for several seconds before it refuses.
+        questions = [(*pair, self._random.choice(KEYS)) for pair in pairs if pair in self._views]
+        parallel(lambda question: ask(*question), questions, READERS)
 
     def restore(self, moment: int) -> None:
         """Restores at the active site, with an interruption. The result must be what the view there shows."""
         world, site, bucket = self._world, self.active, self.bucket
-        self.outlast_skew()
         self._await_view(moment, site)
         view, testimony = self._views[moment, site]
         expected = {name: answer for name, answer in testimony.answers.items() if answer}
         ids = view.newest_ids(bucket, is_current=True)
         hidden = site.s3.newest_ids(bucket, is_current=False).items() & ids.items()
-        command = f"bucket restore {bucket} --to {_text(moment)} --yes"
+        command = f"bucket restore {bucket} --to {self._text(moment, site)} --yes"
         is_whole = all(member.is_awake for member in world.members)
 
         def check(verdict: object) -> None:
             for other in world.sites if is_whole else [site]:
-                what = f"{bucket} at {other} is not as it was at {_text(moment)}"
+                what = f"{bucket} at {other} is not as it was at {self._text(moment, site)}"
                 found = {name: answer for name, answer in _state(other.s3, bucket).items() if answer}
                 forbid(differences(found, expected), what, verdict)
                 renewed = hidden - other.s3.newest_ids(bucket, is_current=True).items()
@@ -240,12 +238,13 @@ class _Past:
 
     def _add(self, name: str, began: int, ended: int, is_job: bool = False) -> None:
         def record() -> None:
-            self.timeline.steps.append(Step(name, began, ended, _state(self.active.s3, self.bucket), is_job))
+            after = _state(self.active.s3, self.bucket)
+            self.timeline.steps.append(Step(name, began, ended, after, is_job, self.active.name))
 
         self._world.eventually(f"{self.active} answers", record)
 
     def _await_active(self) -> None:
-        """On a busy machine, a site can take the hurrying clock for a pause."""
+        """A site that has restarted while a member is down needs the operator's word."""
 
         def check() -> None:
             is_active = roles.asks_for_clients(self.active)
@@ -256,22 +255,31 @@ class _Past:
         self._world.eventually(f"{self.active} is active", check)
 
     def _await_view(self, moment: int, site: Site) -> None:
-        self._world.eventually(f"{site} serves the view of {_text(moment)}", partial(self._read, moment, site, None))
+        what = f"{site} serves the view of {self._text(moment, site)}"
+        self._world.eventually(what, partial(self._read, moment, site, None))
+
+    def _open(self, moment: int, site: Site) -> tuple[S3, Testimony]:
+        if (moment, site) not in self._views:
+            added = views.add_key(site, self.bucket, self._text(moment, site))
+            self._views[moment, site] = (views.client(site, added), Testimony(moment))
+        return self._views[moment, site]
 
     def _read(self, moment: int, site: Site, key: str | None) -> None:
         """Gets a key through a view, or lists the bucket. Raises a Failure if the site gives no answer."""
-        if (moment, site) not in self._views:
-            added = views.add_key(site, self.bucket, _text(moment))
-            self._views[moment, site] = (views.client(site, added), Testimony(moment))
-        view, testimony = self._views[moment, site]
-        what = f"the view of {self.bucket} at {_text(moment)} is wrong at {site}"
+        view, testimony = self._open(moment, site)
+        what = f"the view of {self.bucket} at {self._text(moment, site)} is wrong at {site}"
         try:
             answers = {key: view.read(self.bucket, key)} if key else _state(view, self.bucket)
         except RequestFailed as error:
             if error.status == 404:
                 raise Violation(f"{what}: {error}") from error
             raise
-        forbid(testimony.add(self.timeline, answers), what)
+        forbid(testimony.add(self.timeline.known_at(site.name), answers), what)
+
+    def _text(self, moment: int, site: Site) -> str:
+        """Returns what a site's clock showed at a moment."""
+        since_epoch = timedelta(milliseconds=moment, seconds=self._world.clock.seconds_ahead(site.name))
+        return (datetime.fromtimestamp(0, UTC) + since_epoch).isoformat(timespec="milliseconds")
 
 
 @translated_errors()
@@ -288,7 +296,3 @@ def _state(s3: S3, bucket: str) -> State:
 
 def _contents(state: State) -> dict[str, str]:
     return {key: etag for key in KEYS if (etag := state.get(key))}
-
-
-def _text(moment: int) -> str:
-    return (datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=moment)).isoformat(timespec="milliseconds")

@@ -65,9 +65,9 @@ def purge(site: Site, bucket: str, *keys: str, keeps_current: bool = False) -> N
             site.s3.writer.delete_object(Bucket=bucket, Key=row["Key"], VersionId=row["VersionId"])
 
 
-def record(world: World, bucket: str, clock_of: Site | None = None) -> Moment:
+def record(world: World, bucket: str) -> Moment:
     await_agreement(world, bucket)
-    return past.record(world, bucket, clock_of)
+    return past.record(world, bucket)
 
 
 def await_agreement(world: World, bucket: str) -> None:

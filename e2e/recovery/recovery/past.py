@@ -1,7 +1,6 @@
 """Records moments, restores them, and compares the result and the verdict with the record."""
 
 import re
-from datetime import UTC, datetime
 from functools import partial
 
 from harness.expect import expect, log
@@ -15,17 +14,18 @@ from .sites import Answer, Site
 from .world import World
 
 
-def record(world: World, bucket: str, clock_of: Site | None = None) -> Moment:
-    """Records what each site shows now. The caller has waited for replication, and names a site if clocks differ."""
+def record(world: World, bucket: str) -> Moment:
+    """Records what each site shows now. The caller has waited for replication."""
     moments = []
+    seconds_ahead = {site: world.clock.seconds_ahead(site.name) for site in world.sites}
 
     def read() -> None:
         before = [site.s3.entries(bucket) for site in world.sites]
         sights = {site: sight.look(site.s3, bucket) for site in world.sites}
         settings = {site: sight.settings(site.s3, bucket) for site in world.bundled_members}
-        time = datetime.fromtimestamp(world.clock.now_at(clock_of.name), UTC) if clock_of else world.clock.date()
+        time = world.clock.date()
         expect([site.s3.entries(bucket) for site in world.sites] == before, "a lifecycle scan is changing it")
-        moments.append(Moment(bucket, time, sights, settings))
+        moments.append(Moment(bucket, time, sights, settings, seconds_ahead))
 
     world.eventually(f"{bucket} has been read", read)
     # No later write may have the same millisecond.
@@ -59,7 +59,7 @@ def attempt(
     lasting_ids = {} if world.has_external_store else _only_hidden(moment, site, hidden)
     if not moment.seen_at(site).objects:
         options += " --force"
-    command = f"bucket restore {bucket} --to '{time or moment}' --yes {options}".strip()
+    command = f"bucket restore {bucket} --to '{time or moment.text_at(site)}' --yes {options}".strip()
 
     finished = None
     if is_interrupted:

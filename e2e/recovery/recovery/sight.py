@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, NamedTuple, TypeVar
 
 from botocore.exceptions import ClientError
@@ -71,6 +71,8 @@ class Moment:
     time: datetime
     sights: dict[Site, Sight]
     settings: dict[Site, dict[str, object]]
+    # How far each site's clock was ahead of `time`.
+    seconds_ahead: dict[Site, int]
     # The sites that have lost or freed their history since.
     lost_at: set[Site] = field(default_factory=set)
     # The clients whose keys were made for this moment.
@@ -79,6 +81,10 @@ class Moment:
     def seen_at(self, site: Site) -> Sight:
         """Returns what the site showed, or what the first member did if the site is newer than the moment."""
         return self.sights.get(site) or next(iter(self.sights.values()))
+
+    def text_at(self, site: Site) -> str:
+        """Returns what the site's clock showed."""
+        return (self.time + timedelta(seconds=self.seconds_ahead.get(site, 0))).isoformat(timespec="milliseconds")
 
     def __str__(self) -> str:
         return self.time.isoformat(timespec="milliseconds")

@@ -1,7 +1,6 @@
 """Decides what a view or a restore of any moment may show, from a record of what the active site served. Pure.
 
-Times are Unix milliseconds on the clock of the site that served the clients. If the role moves to a site whose clock is
-behind, some times occur twice, and either occurrence is right.
+Times are Unix milliseconds on the test's own clock. The caller names a moment to each site by that site's clock.
 """
 
 from collections.abc import Iterator, Mapping
@@ -10,6 +9,8 @@ from typing import NamedTuple
 
 # What clients read, such as the ETag and the date of each key. None, like a missing name, stands for 404.
 State = Mapping[str, str | None]
+# A site knows another one's clock only by measuring it. It tolerates 250 ms beyond the round trip.
+CLOCK_ERROR_MILLIS = 300
 
 
 class Step(NamedTuple):
@@ -21,6 +22,7 @@ class Step(NamedTuple):
     after: State
     # A job changes one key after another. Anything else changes the whole state at once.
     is_job: bool = False
+    site: str = ""
 
 
 @dataclass
@@ -28,6 +30,14 @@ class Timeline:
     """The steps of a bucket that was empty before the first one. No two of them are in flight together."""
 
     steps: list[Step] = field(default_factory=list)
+
+    def known_at(self, site: str) -> "Timeline":
+        """Returns the steps as exactly as a site can time them."""
+
+        def blurred(step: Step) -> Step:
+            return step._replace(began=step.began - CLOCK_ERROR_MILLIS, ended=step.ended + CLOCK_ERROR_MILLIS)
+
+        return Timeline([step if step.site == site else blurred(step) for step in self.steps])
 
     def allows(self, time: int, answers: State) -> bool:
         """Whether all these answers can be true of the moment. They need not cover every key."""

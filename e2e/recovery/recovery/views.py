@@ -34,7 +34,7 @@ def check(world: World, moment: Moment, sites: list[Site]) -> None:
         if not site.HAS_BUNDLED_STORE:
             continue
         if site not in moment.views:
-            added = add_key(site, moment.bucket, moment)
+            added = add_key(site, moment.bucket, moment.text_at(site))
             if added.code != 0 and not world.covers(site, moment):
                 log(f"  {added.text.splitlines()[0]}")
                 continue

@@ -43,10 +43,13 @@ class TimelineTest(unittest.TestCase):
         self.assertFalse(OUTAGE.allows(71, half))
         self.assertFalse(OUTAGE.allows(65, {"index": None}))
 
-    def test_a_time_that_two_sites_have_served_may_mean_either_but_no_mix(self) -> None:
-        behind = Timeline([*AT_LOST_SITE, Step("the failover", 15, 30, GOOD), Step("a write", 17, 18, CONTINUED)])
-        self.assertEqual(allowed(behind, 25), [LATE, CONTINUED])
-        self.assertEqual(allowed(behind, 31), [CONTINUED])
+    def test_only_another_site_may_misplace_a_request_and_only_slightly(self) -> None:
+        timeline = Timeline([Step("a write", 0, 1, GOOD, site="fra"), Step("a write", 1000, 1001, LATE, site="fra")])
+        for time, state in ((999, GOOD), (1002, LATE)):
+            self.assertEqual(allowed(timeline.known_at("fra"), time), [state])
+            self.assertEqual(allowed(timeline.known_at("ams"), time), [GOOD, LATE])
+        for time, state in ((699, GOOD), (1302, LATE)):
+            self.assertEqual(allowed(timeline.known_at("ams"), time), [state])
 
 
 class TestimonyTest(unittest.TestCase):
