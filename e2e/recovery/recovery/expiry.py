@@ -56,6 +56,8 @@ def waiting_restore(world: World) -> None:
         _set_rules(site, bucket, _rule("logs", {"Prefix": EXPIRING}, Days=3))
         own.put(world, site, bucket, "here", "there", f"{EXPIRING}1")
         moment = own.record(world, bucket)
+        # A site answers for a moment only once its peer has said that it has sent everything until then.
+        views.check(world, moment, [site])
         own.put(world, site, bucket, "here")
         with world.network.isolating(peer.name):
             own.put(world, peer, bucket, "there")
