@@ -42,7 +42,7 @@ impl PeerClocks {
     }
 
     /// Adds an offset, and returns whether it is news.
-    fn add(&mut self, site: &str, since_millis: u64, ahead_millis: i64) -> bool {
+    pub(crate) fn add(&mut self, site: &str, since_millis: u64, ahead_millis: i64) -> bool {
         if self.ahead_millis(site, u64::MAX) == ahead_millis {
             return false;
         }

@@ -2,6 +2,7 @@
 use super::FailoverRoles;
 use super::saved::Saved;
 use crate::Error;
+use crate::metadata::bucket::peer_clocks::PeerClocks;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -59,7 +60,7 @@ impl Saved {
         outages.collect()
     }
 
-    fn standing_at(&self, at_millis: u64) -> Standing {
+    fn standing_at(&self, at_millis: u64, clocks: &PeerClocks) -> Standing {
         if self.may_show_late_writes() {
             return Standing::Reconciling;
         }
@@ -73,13 +74,16 @@ impl Saved {
 
         let mut standing = Standing::Receives;
         for (site, outage) in own.outages.iter().filter(|(site, _)| own.consent.peers.contains(*site)) {
-            if outage.returned_at.is_some() || outage.missing_since.is_some_and(|since| at_millis < since) {
+            // The outage has this time by the lost site's clock.
+            let ahead_millis = clocks.ahead_millis(site, outage.forced_at);
+            let missing_since = outage.missing_since.map(|it| it.saturating_add_signed(ahead_millis.saturating_neg()));
+            if outage.returned_at.is_some() || missing_since.is_some_and(|since| at_millis < since) {
                 continue;
             }
 
             // Where all sites stay active, late writes take effect.
             let is_before_failover = at_millis < outage.forced_at;
-            standing = standing.max(match outage.missing_since {
+            standing = standing.max(match missing_since {
                 Some(since_millis) if is_before_failover => {
                     Standing::Awaits { site: site.clone(), since_millis, until_millis: outage.forced_at }
                 }
@@ -92,11 +96,16 @@ impl Saved {
 }
 
 impl FailoverRoles {
-    pub(crate) async fn standing_at(&self, bucket: &str, at_millis: u64) -> Result<Standing, Error> {
+    pub(crate) async fn standing_at(
+        &self,
+        bucket: &str,
+        at_millis: u64,
+        clocks: &PeerClocks,
+    ) -> Result<Standing, Error> {
         self.refresh().await?;
         let saved = self.saved.borrow();
         let groups = saved.iter().flat_map(BTreeMap::values).filter(|it| it.group.is_in_use() && it.covers(bucket));
-        Ok(groups.map(|it| it.standing_at(at_millis)).max().unwrap_or(Standing::Receives))
+        Ok(groups.map(|it| it.standing_at(at_millis, clocks)).max().unwrap_or(Standing::Receives))
     }
 
     /// Returns the outages of a bucket's groups that this site remembers.
@@ -127,6 +136,21 @@ impl FailoverRoles {
 mod tests {
     use super::*;
     use crate::metadata::site_roles::{Group, Outage};
+
+    #[test]
+    fn a_lost_site_is_awaited_from_the_same_moment_whatever_its_clock_showed() {
+        for (ahead_millis, missing_since) in [(0, 50_000), (25_000, 75_000), (-25_000, 25_000)] {
+            let mut clocks = PeerClocks::default();
+            clocks.add("fra", 0, ahead_millis);
+            let outage = Outage { forced_at: 60_000, missing_since: Some(missing_since), ..Outage::default() };
+            let mut saved = Saved::default();
+            saved.group.consent.peers.insert("fra".into());
+            saved.group.outages.insert("fra".into(), outage);
+
+            let awaits = Standing::Awaits { site: "fra".into(), since_millis: 50_000, until_millis: 60_000 };
+            assert_eq!([49_999, 50_000].map(|at| saved.standing_at(at, &clocks)), [Standing::Receives, awaits]);
+        }
+    }
 
     #[test]
     fn only_an_outage_from_before_the_upgrade_leaves_a_doubt_about_current_versions() {

@@ -138,7 +138,7 @@ impl PastBucket {
             return Ok(());
         }
 
-        match roles.standing_at(&self.bucket.name, at_millis).await? {
+        match roles.standing_at(&self.bucket.name, at_millis, &self.clocks).await? {
             Standing::OnlyWriter => return Ok(()),
             Standing::Reconciling => {
                 return Err(not_yet(at_millis, "it may lack the outcome of a failover; see `isthmus failover status`"));

@@ -27,7 +27,7 @@ pub struct PastBucket {
     pub(super) reader: Arc<Reader>,
     /// Whether no lost site's late write can show at this time, now or later, as far as that is known.
     pub(super) is_final: bool,
-    clocks: Arc<PeerClocks>,
+    pub(super) clocks: Arc<PeerClocks>,
     /// Versions up to this date can say something about any earlier time, or about older versions.
     irregular_until: Hlc,
 }
