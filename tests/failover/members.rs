@@ -3,8 +3,9 @@ use super::emergencies::prepare;
 use super::{BUCKET, once, pair, try_put, until_group, until_role};
 use crate::failover::traffic::until_health;
 use crate::harness::mesh::Sites;
-use crate::harness::pair::assert_contains;
+use crate::harness::pair::{Pair, assert_contains, create, put, until_has};
 use crate::harness::{Layout, Site};
+use crate::wait::until;
 use serde_json::json;
 
 /// Starts three sites, of which `fra` and `ams` replicate everything and have a group.
@@ -138,13 +139,24 @@ async fn a_standby_reports_that_the_active_site_has_suspended_its_only_rule() {
     sites.switch(fra, "fra").await;
     until_role(ams, "standby").await;
     assert_contains(&ams.run_failing("peer revoke fra orders").await, &["ams is a standby of fra"]);
-    let refusal = fra.run_failing("rule remove orders").await;
-    assert_contains(&refusal, &["ams is a standby of fra", "isthmus failover active-active"]);
-    fra.put(BUCKET, "still-sent").await;
-    ams.until_has(BUCKET, "still-sent").await;
-
     fra.run("rule suspend orders", 0).await;
     ams.until_exits("failover status", 1, "stopped or suspended at fra").await;
     fra.run("rule resume orders", 0).await;
     ams.until_succeeds("failover status").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_only_rule_to_a_standby_cannot_be_removed() {
+    let pair = Pair::start().await;
+    create(&pair.fra.s3, "photos", "first").await;
+    pair.run("fra", "replicate photos --with ams", 0);
+    pair.run("fra", "failover allow ams", 0);
+    pair.run("ams", "failover allow fra", 0);
+    until("ams is a standby", async || pair.output("fra", "failover switch fra").contains("SWITCHED")).await;
+
+    let refusal = pair.run("fra", "rule remove photos-to-ams", 64);
+    assert_contains(&refusal, &["ams is a standby of fra", "isthmus failover active-active"]);
+    put(&pair.fra.s3, "photos", "still-sent").await;
+    until_has(&pair.ams.s3, "photos", "still-sent", true).await;
 }
