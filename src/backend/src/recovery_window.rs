@@ -43,7 +43,7 @@ impl RecoverableData<'_> {
     }
 
     /// Returns the offsets that a peer's clock has had.
-    pub async fn peer_clock(&self, site: &str) -> Result<SiteClock, Error> {
+    pub async fn peer_clock(&self, site: &str) -> Result<RemoteClock, Error> {
         ask!(self.0, PeerClock { site: site.into() })
     }
 

@@ -12,7 +12,7 @@ use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use std::sync::Arc;
 use storage_model::version::Birth;
-use storage_object::recovery_window::{Entry, HistoryPage, HistoryQuery, Position, SiteClock};
+use storage_object::recovery_window::{Entry, HistoryPage, HistoryQuery, Position, RemoteClock};
 
 /// Registers the handlers of a peer's requests for history.
 pub(crate) fn serve(receiver: &Arc<SiteReceiver>, received: Arc<Receipts>, channel: &SiteChannel) {
@@ -76,7 +76,7 @@ async fn page(site: Arc<SiteReceiver>, caller: Caller, mut query: HistoryQuery) 
     let reader = reader(&site, &caller.peer, &query.bucket).await?;
     let clock = match RecoverableData(&*site.store).peer_clock(&caller.site).await {
         // A store of release 0.4.0 knows no offsets.
-        Err(Error::Invalid(_)) => SiteClock::default(),
+        Err(Error::Invalid(_)) => RemoteClock::default(),
         clock => clock?,
     };
     loop {

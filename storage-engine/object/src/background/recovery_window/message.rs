@@ -1,6 +1,6 @@
 //! The requests of the private API about recoverable data and the ordered change feed, and their responses.
 //! Times are Unix milliseconds.
-use super::{Entry, HistoryPage, HistoryQuery, Position, SettingChange, SiteClock};
+use super::{Entry, HistoryPage, HistoryQuery, Position, RemoteClock, SettingChange};
 use crate::metadata::audit::deletes::{DeleteQuery, DeleteRecord};
 use crate::metadata::feed::ordered::{OrderedBatch, Setting};
 use crate::metadata::lifecycle_place::Place;
@@ -55,7 +55,7 @@ pub enum Response {
     Removal(Option<Removal>),
     Deletes(Vec<DeleteRecord>),
     Erase(Erased),
-    PeerClock(SiteClock),
+    PeerClock(RemoteClock),
     NotePeerClock(()),
     /// The bits of [`OrderedBatch::ordered_from`].
     SetOrder(u64),

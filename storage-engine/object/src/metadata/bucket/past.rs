@@ -8,7 +8,7 @@
 //! when this site applied it, and a lost site's late write not at all from the failover on (`successors.rs`). All times are Unix
 //! milliseconds by this site's wall clock: a peer's times are corrected by the offset of its clock (`peer_clocks.rs`), and are never
 //! later than the arrival of its change.
-use super::peer_clocks::SiteClock;
+use super::peer_clocks::RemoteClock;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_core::clock::{SET_MILLIS, SKEW_MAX_MILLIS};
@@ -260,7 +260,7 @@ impl Entry {
     }
 
     /// Changes all times to those that a peer's clock showed then, for that peer's restore.
-    pub fn convert_to(&mut self, clock: &SiteClock) {
+    pub fn convert_to(&mut self, clock: &RemoteClock) {
         let convert = |millis: &mut u64| *millis = millis.saturating_add_signed(clock.ahead_millis(*millis));
         self.timing.ahead_millis = self.timing.ahead_millis.saturating_sub(clock.ahead_millis(self.written_at()));
         if let Some(Stored::At(millis) | Stored::By(millis)) = &mut self.stored {
@@ -380,7 +380,7 @@ mod tests {
 
     #[test]
     fn a_peer_gets_the_history_by_its_own_clock() {
-        let clock: SiteClock = serde_json::from_str("[[0, 25000]]").unwrap();
+        let clock: RemoteClock = serde_json::from_str("[[0, 25000]]").unwrap();
         let mut entry = Entry {
             stored: Some(Stored::At(100_000)),
             removed_millis: Some(200_000),

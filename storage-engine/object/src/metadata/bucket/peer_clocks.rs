@@ -16,24 +16,24 @@ const STEPS_MAX: usize = 256;
 
 /// How many milliseconds one peer's clock was ahead from each local time on. The oldest comes first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct SiteClock(Vec<(u64, i64)>);
+pub struct RemoteClock(Vec<(u64, i64)>);
 
 /// The clocks of the peers, by site ID.
 #[derive(Clone, Default)]
-pub(crate) struct SiteClocks(BTreeMap<String, SiteClock>);
+pub(crate) struct RemoteClocks(BTreeMap<String, RemoteClock>);
 
 /// The saved offsets, or `None` if they must be read.
-pub(super) type CachedClocks = Mutex<Option<Arc<SiteClocks>>>;
+pub(super) type CachedClocks = Mutex<Option<Arc<RemoteClocks>>>;
 
-impl SiteClock {
+impl RemoteClock {
     /// Returns how far the clock was ahead at a local time. It is negative for a clock that was behind.
     pub(crate) fn ahead_millis(&self, at_millis: u64) -> i64 {
         self.0.iter().rfind(|(since, _)| *since <= at_millis).map_or(0, |(_, ahead)| *ahead)
     }
 }
 
-impl SiteClocks {
-    pub(crate) fn of(&self, site: &str) -> SiteClock {
+impl RemoteClocks {
+    pub(crate) fn of(&self, site: &str) -> RemoteClock {
         self.0.get(site).cloned().unwrap_or_default()
     }
 
@@ -56,7 +56,7 @@ impl SiteClocks {
 }
 
 impl Buckets {
-    pub(crate) async fn peer_clocks(&self) -> Result<Arc<SiteClocks>, Error> {
+    pub(crate) async fn peer_clocks(&self) -> Result<Arc<RemoteClocks>, Error> {
         let mut cached = self.shadows.clocks.lock().await;
         self.load_peer_clocks(&mut cached).await
     }
@@ -82,13 +82,13 @@ impl Buckets {
         Ok(())
     }
 
-    async fn load_peer_clocks(&self, cached: &mut Option<Arc<SiteClocks>>) -> Result<Arc<SiteClocks>, Error> {
+    async fn load_peer_clocks(&self, cached: &mut Option<Arc<RemoteClocks>>) -> Result<Arc<RemoteClocks>, Error> {
         if let Some(clocks) = cached {
             return Ok(clocks.clone());
         }
 
         let document = Box::pin(self.system.document(KEY)).await?;
-        let mut clocks = SiteClocks::default();
+        let mut clocks = RemoteClocks::default();
         for (site, text) in document.map(|it| it.content.fields).unwrap_or_default() {
             let corrupt = |error: serde_json::Error| Error::Corrupt(format!("system object {KEY}: {error}"));
             clocks.0.insert(site, serde_json::from_str(&text).map_err(corrupt)?);
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn an_offset_holds_until_the_next_one() {
-        let mut clocks = SiteClocks::default();
+        let mut clocks = RemoteClocks::default();
         let steps = [(5, 0), (10, -700), (15, -700), (20, 0)];
         assert_eq!(steps.map(|(since, ahead)| clocks.add("ams", since, ahead)), [false, true, false, true]);
         assert_eq!([9, 10, 19, 20].map(|at| clocks.ahead_millis("ams", at)), [0, -700, -700, 0]);

@@ -4,7 +4,7 @@
 //! `recoverable/NAME` is written before the first of them, so that healing finds them all. `recoverable/NAME/ID` has the settings
 //! of a deleted bucket. It is written before the deletion, and counts only once that bucket is gone.
 use super::peer_clocks::CachedClocks;
-use super::site_horizon::SiteHorizon;
+use super::site_horizon::OverallHorizon;
 use super::state::{RecoveryWindow, StoredBucket};
 use super::{Buckets, document_key, from_document};
 use crate::metadata::system::document::{DocumentContent, SystemDocument};
@@ -32,7 +32,7 @@ type Cached = Option<BTreeMap<String, SystemDocument>>;
 pub(crate) struct Shadows {
     cached: Mutex<Cached>,
     pub(super) clocks: CachedClocks,
-    pub(super) horizon: SiteHorizon,
+    pub(super) horizon: OverallHorizon,
     /// Held for a key from the read of a version until its kept record is written, and while such a record is freed.
     pub(crate) keys: Turns<1_024>,
 }

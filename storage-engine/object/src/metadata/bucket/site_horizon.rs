@@ -14,7 +14,7 @@ const FIELD: &str = "until_millis";
 const SAVE_EVERY: Duration = Duration::from_mins(10);
 
 #[derive(Default)]
-pub(super) struct SiteHorizon {
+pub(super) struct OverallHorizon {
     /// What a replicator has last said, in Unix milliseconds. It falls when a new peer or bucket brings older versions.
     told: Mutex<Option<u64>>,
     /// It is `None` until the system object has been read.

@@ -2,7 +2,7 @@
 use super::FailoverRoles;
 use super::saved::Saved;
 use crate::Error;
-use crate::metadata::bucket::peer_clocks::SiteClocks;
+use crate::metadata::bucket::peer_clocks::RemoteClocks;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ impl Saved {
         outages.collect()
     }
 
-    fn standing_at(&self, at_millis: u64, clocks: &SiteClocks) -> Standing {
+    fn standing_at(&self, at_millis: u64, clocks: &RemoteClocks) -> Standing {
         if self.may_show_late_writes() {
             return Standing::Reconciling;
         }
@@ -100,7 +100,7 @@ impl FailoverRoles {
         &self,
         bucket: &str,
         at_millis: u64,
-        clocks: &SiteClocks,
+        clocks: &RemoteClocks,
     ) -> Result<Standing, Error> {
         self.refresh().await?;
         let saved = self.saved.borrow();
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn a_lost_site_is_awaited_from_the_same_moment_whatever_its_clock_showed() {
         for (ahead_millis, missing_since) in [(0, 50_000), (25_000, 75_000), (-25_000, 25_000)] {
-            let mut clocks = SiteClocks::default();
+            let mut clocks = RemoteClocks::default();
             clocks.add("fra", 0, ahead_millis);
             let outage = Outage { forced_at: 60_000, missing_since: Some(missing_since), ..Outage::default() };
             let mut saved = Saved::default();

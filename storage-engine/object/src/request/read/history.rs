@@ -4,7 +4,7 @@
 use super::Reader;
 use crate::metadata::bucket::kept::{Kept, kept_ids};
 use crate::metadata::bucket::past::{Entry, Stored, source_id};
-use crate::metadata::bucket::peer_clocks::SiteClocks;
+use crate::metadata::bucket::peer_clocks::RemoteClocks;
 use crate::metadata::bucket::successors::Successors;
 use crate::pool::Sets;
 use crate::set::scan::{Depth, ScannedKey};
@@ -150,14 +150,14 @@ pub(super) struct Held {
 
 /// One pass over a history, which corrects the times of each entry by its site's clock and by the newer versions of its key.
 pub(super) struct Reading {
-    clocks: Arc<SiteClocks>,
+    clocks: Arc<RemoteClocks>,
     /// The key of the last entry.
     key: String,
     successors: Successors,
 }
 
 impl Reading {
-    pub(super) fn new(clocks: Arc<SiteClocks>) -> Reading {
+    pub(super) fn new(clocks: Arc<RemoteClocks>) -> Reading {
         Reading { clocks, key: String::new(), successors: Successors::default() }
     }
 

@@ -4,7 +4,7 @@
 use super::Reader;
 use super::history::{Held, Reading, records_of_key};
 use crate::metadata::bucket::past::incarnation_at;
-use crate::metadata::bucket::peer_clocks::SiteClocks;
+use crate::metadata::bucket::peer_clocks::RemoteClocks;
 use crate::metadata::bucket::state::StoredBucket;
 use crate::{Bucket, Error, OpenedVersion};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub struct PastBucket {
     pub(super) reader: Arc<Reader>,
     /// Whether no lost site's late write can show at this time, now or later, as far as that is known.
     pub(super) is_final: bool,
-    pub(super) clocks: Arc<SiteClocks>,
+    pub(super) clocks: Arc<RemoteClocks>,
     /// Versions up to this date can say something about any earlier time, or about older versions.
     irregular_until: Hlc,
 }
