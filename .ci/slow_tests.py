@@ -32,6 +32,8 @@ ROTATION_SECONDS_MIN = 60
 ROTATION_ALONE_SECONDS_MIN = 5 * 60
 # The last tests to start need about this long to end.
 ENDING_SECONDS = 90
+# No test starts after this time, so that a run without any cache still ends within the 90 minutes.
+LAST_START_SECOND = 82 * 60
 
 
 @dataclass
@@ -117,6 +119,11 @@ def rotation_seconds(remaining_seconds: float, is_base_known: bool) -> float:
     return max(least, remaining_seconds - ENDING_SECONDS)
 
 
+def limited(seconds: float, elapsed_seconds: float) -> float:
+    """Shorten the time for which tests may start, if it would pass the last start of the run."""
+    return max(0, min(seconds, LAST_START_SECOND - elapsed_seconds))
+
+
 def by_module(tests: list[Test]) -> str:
     counts = Counter(":".join([test.binary, *test.name.split("::")[:-1][:1]]) for test in tests)
     text = ", ".join(f"{module}={count}" for module, count in sorted(counts.items()))
@@ -160,7 +167,7 @@ def parse_options() -> argparse.Namespace:
 def main() -> int:
     options = parse_options()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    end = time.monotonic() - options.elapsed + 60 * options.minutes
+    began = time.monotonic() - options.elapsed
     commit = subprocess.check_output(("git", "rev-parse", "HEAD"), text=True).strip()
     state = State.load(options.state)
     tests = ignored_tests.with_reason(options.build.read_text(), "slow|needs .*")
@@ -189,8 +196,11 @@ def main() -> int:
     others = [test for test in own if test not in selected]
 
     print(*notes, sep="\n", flush=True)
-    results = ignored_tests.run_groups(first, seconds=math.inf if options.all else selected_seconds(options.elapsed))
-    results += ignored_tests.run_groups(others, seconds=rotation_seconds(end - time.monotonic(), paths is not None))
+    seconds = math.inf if options.all else limited(selected_seconds(options.elapsed), options.elapsed)
+    results = ignored_tests.run_groups(first, seconds=seconds)
+    elapsed = time.monotonic() - began
+    seconds = limited(rotation_seconds(60 * options.minutes - elapsed, paths is not None), elapsed)
+    results += ignored_tests.run_groups(others, seconds=seconds)
 
     next_state(tests, selected, results).save(options.state)
     started = {result.test for result in results}

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import ignored_tests
 from ignored_tests import Result
-from slow_tests import State, coverage, in_turn, is_selected, next_state, rotation_seconds, selected_seconds
+from slow_tests import State, coverage, in_turn, is_selected, limited, next_state, rotation_seconds, selected_seconds
 
 
 def slow(binary: str, name: str, package: str = "isthmus", executable: str = "") -> ignored_tests.Test:
@@ -79,6 +79,7 @@ class SlowTests(unittest.TestCase):
         self.assertEqual([selected_seconds(60 * minute) for minute in (0, 60, 80)], [900, 600, 300])
         self.assertEqual([rotation_seconds(left, is_base_known=True) for left in (600, -600)], [510, 60])
         self.assertEqual(rotation_seconds(-600, is_base_known=False), 300)
+        self.assertEqual([limited(300, 60 * minute) for minute in (60, 80, 85)], [300, 120, 0])
 
     def test_no_test_starts_after_the_deadline_and_those_that_run_may_end(self) -> None:
         program = Path(self.enterContext(tempfile.TemporaryDirectory())) / "tests"
