@@ -49,7 +49,8 @@ await run({
     const at = new Date().toISOString();
     await fra.confirm("Delete version");
     await fra.go("/history", { bucket, prefix: "past/", at });
-    const link = await fra.page.locator(".entry", { hasText: "Deleted since" }).getAttribute("href");
+    const row = fra.page.locator("tbody tr", { hasText: "Deleted since" });
+    const link = await row.locator(".entry").getAttribute("href");
     assert.equal(await (await fra.context.request.get(new URL(link, fra.page.url()).href)).text(), "good");
     await fra.click("Create a read-only key");
     await fra.click("Create the key");
