@@ -217,7 +217,7 @@ impl LifecycleSources {
         })
     }
 
-    /// Returns until when this site has a peer's changes to the objects of a bucket, or `None` if the peer is no source.
+    /// Returns until when this site has a peer's changes to the objects of a bucket, or `None` if the peer does not send it.
     fn objects_received_until(&self, writer: &Writer, heard: &Heard, bucket: &str) -> Option<u64> {
         let (sender, peer) = (&self.received.sender, writer.peer.as_str());
         let is_lost = sender.refill.outages.find(bucket, |own| own.awaits(&writer.site)).is_some();
@@ -272,7 +272,7 @@ impl LifecycleSources {
         Some(self.local_time(site, until))
     }
 
-    /// Returns until when this site has a peer's changes to a bucket and its rules, or `None` if the peer is no source.
+    /// Returns until when this site has a peer's changes to a bucket and its rules, or `None` if the peer does not send it.
     fn received_until(&self, writer: &Writer, heard: &Heard, bucket: &str) -> Option<u64> {
         let (sender, peer) = (&self.received.sender, writer.peer.as_str());
         let objects = self.objects_received_until(writer, heard, bucket)?;

@@ -223,7 +223,7 @@ impl Run {
         let has_other_owner = self.site.has_other_owner(&self.report).await?;
         self.report.has_other_owner = has_other_owner != Some(false);
 
-        // Nobody should be told to change a stranger's bucket for a restore that is refused anyway.
+        // A restore that is refused anyway must not advise changing another owner's bucket.
         let may_write = !self.report.has_other_owner || approval::accepts_other_owner(&self.report);
         if may_write && target.as_ref().is_some_and(|it| !it.versioned) {
             let remedy = format!("isthmus bucket set {} --versioning on", self.report.request.target());
