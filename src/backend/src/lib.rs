@@ -34,6 +34,7 @@ pub use storage_object::{
     Stretch,
 };
 use storage_object::{coordination, publication};
+pub use storage_protocol::early::{self, Held, HeldQuery, OpenWrite, OpenWrites, Segment, WritesQuery};
 pub use storage_s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
 pub use storage_services::account::{AccountAnswer, AccountRequest, Accounts};
 
@@ -131,6 +132,42 @@ pub trait Pieces: Send + Sync {
     /// Deletes the chunks of unassembled versions whose newest chunk is older than `before_millis`, and returns the
     /// count.
     async fn forget_pieces(&self, bucket: &str, before_millis: u64) -> Result<u64, Error>;
+
+    /// Whether the store has the operations below. Release 0.4.0 lacks them, and fails with an error for which
+    /// [`is_unknown_operation`] holds. The answer is `false` while a store in another process has never been reached.
+    fn takes_segments(&self) -> bool;
+    /// Waits for changes to the writes whose uploads are not committed yet.
+    async fn open_writes(&self, query: WritesQuery) -> Result<OpenWrites, Error>;
+    /// Streams a chunk of an open write, or returns [`Error::NoSuchVersion`] if it is not available now.
+    async fn read_open(&self, bucket: &str, id: VersionId, number: u32) -> Result<Body, Error>;
+    /// Lists the segments of a version. The list is empty if it has none.
+    async fn segments(&self, bucket: &str, key: &str, id: VersionId) -> Result<Vec<Segment>, Error>;
+    /// Stores one chunk of a sender's segment durably. An early chunk is refused with [`Error::Full`] if it would take too much
+    /// of the free space or exceed the bucket's quota.
+    #[allow(clippy::too_many_arguments, reason = "it takes those of `put_piece`, the sender and the urgency")]
+    async fn put_segment_piece(
+        &self,
+        bucket: &str,
+        sender: &str,
+        id: VersionId,
+        layout: PieceLayout,
+        number: u32,
+        crc64nvme: u64,
+        is_early: bool,
+        body: Body,
+    ) -> Result<(), Error>;
+    /// Lists the chunks of a sender's segments that are durably stored, after deleting those that are not to be retained.
+    async fn held_segments(&self, query: HeldQuery) -> Result<Held, Error>;
+    /// Merges a version from another site into the store, taking its object data from the chunks of the sender's segments.
+    /// Returns `NeedsBody` if some chunks are missing.
+    async fn apply_segments(
+        &self,
+        bucket: &str,
+        sender: &str,
+        version: Version,
+        segments: Vec<Segment>,
+        traceparent: Option<String>,
+    ) -> Result<Applied, Error>;
 }
 
 /// Lets a replicator proxy reads for a store in another process. The store never connects to its replicator, so the

@@ -8,6 +8,7 @@ pub mod condition;
 pub mod coordination;
 pub mod deletes;
 pub mod drill;
+pub mod early;
 pub mod encoded;
 pub mod error;
 pub mod forecast;

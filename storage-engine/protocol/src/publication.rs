@@ -1,5 +1,6 @@
 //! The requests with which a link stages its changes, and learns which of them are published.
 use crate::Error;
+use crate::early::Segment;
 use crate::encoded;
 use serde::{Deserialize, Serialize};
 use storage_model::version::Version;
@@ -75,6 +76,12 @@ pub struct Stage {
     pub version: Box<Version>,
     /// Set if the data is in transfer chunks of this size.
     pub piece_bytes: Option<u64>,
+    /// Not empty if the data is in the chunks of these segments. `piece_bytes` is then ignored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub segments: Vec<Segment>,
+    /// The sender whose segments they are.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub sender: String,
     pub traceparent: Option<String>,
 }
 
