@@ -43,6 +43,7 @@ use super::request::operation::Operations;
 use super::request::publication::Publisher;
 use super::request::read::Reader;
 use super::request::replica::Replicas;
+use super::request::uploads::Uploads;
 use super::request::writer::VersionWriter;
 use super::set::{self, ErasureSet};
 use bytes::Bytes;
@@ -88,6 +89,7 @@ pub struct Services {
     pub reader: Arc<Reader>,
     pub(super) writer: Arc<VersionWriter>,
     pub direct: Arc<DirectTransfers>,
+    pub uploads: Arc<Uploads>,
     pub bucket_admin: Arc<BucketAdmin>,
     pub replicas: Arc<Replicas>,
     pub coordinator: Arc<Coordinator>,
@@ -170,12 +172,16 @@ impl Objects {
         let reader = shared! { Reader::new(sets, buckets, feed, encryptor, tiers, packs, completeness, origin) };
         let writer = shared! { VersionWriter { sets, buckets, feed, packs, deletes, origin } };
         let direct = shared! { DirectTransfers { sets, encryptor, reader } };
-        let bucket_admin = shared! { BucketAdmin { sets, system, buckets, feed, encryptor } };
-        let replicas =
-            shared! { Replicas { sets, system, buckets, encryptor, packs, damage, leftovers, reader, writer } };
+        let uploads = shared! { Uploads::new(system, buckets, feed, encryptor, reader) };
+        let bucket_admin = shared! { BucketAdmin { sets, system, buckets, feed, encryptor, uploads } };
+        let (early_space, assemblies) = Default::default();
+        let replicas = shared! {
+            Replicas { sets, system, buckets, encryptor, packs, damage, leftovers, reader, writer; early_space, assemblies }
+        };
         let coordinator = shared! { Coordinator::new(replicas, feed) };
-        let operations =
-            shared! { Operations { sets, system, buckets, encryptor, quotas, leftovers, reader, writer, coordinator } };
+        let operations = shared! {
+            Operations { sets, system, buckets, encryptor, quotas, leftovers, reader, writer, coordinator, uploads }
+        };
         let publisher = shared! { Publisher::new(replicas, feed) };
         let copies = shared! { Copies::new(replicas, operations, publisher) };
         let migrations = shared! { Migrations::new(bucket_admin, cluster) };
@@ -209,6 +215,7 @@ impl Objects {
             reader,
             writer,
             direct,
+            uploads,
             bucket_admin,
             replicas,
             coordinator,

@@ -9,4 +9,5 @@ pub mod operation;
 pub mod publication;
 pub(crate) mod read;
 pub(crate) mod replica;
+pub(crate) mod uploads;
 pub(crate) mod writer;

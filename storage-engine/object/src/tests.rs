@@ -19,6 +19,7 @@ mod publication;
 mod repair;
 mod replica;
 mod tag;
+mod uploads;
 mod view_listing;
 mod walk;
 mod workers;

@@ -5,14 +5,14 @@
 mod master_keys;
 mod sealed;
 
-pub(crate) use sealed::{Owner, Sealing, read_parts};
+pub(crate) use sealed::{Owner, Sealing, plain_bytes, read_parts};
 
 use super::cluster::Cluster;
 use super::system::SystemObjects;
 use crate::set::ErasureSet;
 use crate::set::blob::{BodyCipher, StoredBody};
 use crate::{Body, BodyClaims, Error};
-use sealed::{customer_place, plain_bytes};
+use sealed::customer_place;
 use std::sync::Arc;
 use storage_core::seal::block::sealed_bytes;
 use storage_core::seal::{DataKey, Keyring};

@@ -1,5 +1,6 @@
 //! Changes to a bucket that depend on its objects, its consumers or the master keys, such as deleting it or starting its migration.
 use super::read::list::list_versions;
+use super::uploads::Uploads;
 use crate::metadata::bucket::migration::Migration;
 use crate::metadata::bucket::state::{DefaultEncryption, StoredBucket};
 use crate::metadata::bucket::{Buckets, name, to_content};
@@ -19,6 +20,7 @@ pub struct BucketAdmin {
     pub(crate) buckets: Arc<Buckets>,
     pub(crate) feed: Arc<Feed>,
     pub(crate) encryptor: Arc<Encryptor>,
+    pub(crate) uploads: Arc<Uploads>,
 }
 
 impl BucketAdmin {
@@ -109,7 +111,9 @@ impl BucketAdmin {
         record_deleted_bucket(&self.system, held.bucket.id).await?;
         Box::pin(self.buckets.keep_bucket(held)).await?;
         Box::pin(self.buckets.note_deletion(held)).await?;
-        self.buckets.swap_bucket(name, Some(&mark), None).await.map(drop)
+        self.buckets.swap_bucket(name, Some(&mark), None).await?;
+        self.uploads.end_bucket(held.bucket.id);
+        Ok(())
     }
 
     /// Enables or suspends versioning on somebody's request. From then on, no window expires the bucket's old versions.

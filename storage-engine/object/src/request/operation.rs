@@ -9,6 +9,7 @@ mod visibility;
 
 use super::coordination::Coordinator;
 use super::read::Reader;
+use super::uploads::Uploads;
 use super::writer::VersionWriter;
 use crate::metadata::bucket::Buckets;
 use crate::metadata::encryption::Encryptor;
@@ -29,4 +30,5 @@ pub struct Operations {
     pub(crate) reader: Arc<Reader>,
     pub(crate) writer: Arc<VersionWriter>,
     pub(crate) coordinator: Arc<Coordinator>,
+    pub(crate) uploads: Arc<Uploads>,
 }

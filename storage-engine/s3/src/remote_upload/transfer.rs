@@ -137,7 +137,7 @@ async fn store(handler: S3Handler, upload: [String; 3], head: PartHead, arriving
         trailer: head.has_trailer.then_some(trailer),
         size_bytes: head.size_bytes,
         customer_key: head.customer_key.map(CustomerKey::new),
-        is_replica: false,
+        ..BodyClaims::default()
     };
     let body: Body = stream::try_unfold(joiner, next_bytes).fuse().boxed();
     match handler.objects.operations.upload_part(&bucket, &key, &id, head.number, claims, body).await {

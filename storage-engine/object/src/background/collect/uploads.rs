@@ -37,6 +37,7 @@ impl Operations {
         if has_bucket && upload.is_in_progress() {
             return self.record_completion(document, upload).await;
         }
+        self.uploads.end_upload(&upload.upload.id);
         for part in part_documents(&self.system, &upload.upload.id).await?.into_values() {
             self.system.delete_document(&part).await?;
         }

@@ -51,7 +51,7 @@ impl<'a> Owner<'a> {
 }
 
 /// Returns the size of a blob's plaintext in bytes.
-pub(super) fn plain_bytes(blob: &Blob) -> u64 {
+pub(crate) fn plain_bytes(blob: &Blob) -> u64 {
     if blob.seal.is_some() { block::plain_bytes(blob.size_bytes) } else { blob.size_bytes }
 }
 

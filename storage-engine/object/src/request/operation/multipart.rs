@@ -34,6 +34,7 @@ use crate::metadata::upload::{
 };
 use crate::pool::KeyHash;
 use crate::request::coordination::{Admitted, Change, Expected};
+use crate::request::uploads::{NewWrite, WriteGuard};
 use crate::set::ballot::{NewId, RecordDraft};
 use crate::{Body, BodyClaims, Bucket, Conditions, Error, NewObject, Versioning, WrittenVersion};
 use serde::{Deserialize, Serialize};
@@ -174,11 +175,31 @@ impl Operations {
             None => self.encryptor.sealing(open.upload.encryption.as_ref(), Owner::Key(bucket.id, key)).await?,
         };
         let set = self.sets.place(bucket.id, key, expect.size_bytes).await?;
+
+        // Replicators may send the part before the upload is completed. A peer makes a copied part from its own data.
+        let is_copied = copied.sources().next().is_some();
+        let new_write = NewWrite {
+            bucket: &bucket,
+            key,
+            metadata: &open.metadata,
+            tags: &open.tags,
+            encryption: open.upload.encryption.as_ref(),
+            part: Some((&open.upload, number)),
+        };
+        let mut open_write = None;
+        if !is_copied && let Some(size_bytes) = stated_bytes {
+            open_write = Box::pin(self.uploads.begin(new_write, set.blobs().new_blob_id(), size_bytes)).await;
+            expect.tee = open_write.as_ref().map(WriteGuard::tee);
+        }
+
         // A part is invisible until its upload is completed, so a switch of roles need not wait for it.
         FailoverRoles::begin_transfer();
         let (stored, seal) = self.encryptor.store_sealed(&set, body, expect, sealing).await?;
         if stated_bytes.is_none() {
             Box::pin(check_object_size(&self.system, upload, number, stored.size_bytes)).await?;
+            if !is_copied && let [blob] = &stored.data.blobs[..] {
+                open_write = Box::pin(self.uploads.begin(new_write, blob.id, stored.size_bytes)).await;
+            }
         }
         let sealed = seal.map(|seal| Part {
             number,
@@ -211,6 +232,7 @@ impl Operations {
             self.system.delete_document(&SystemDocument { key: document, order, content }).await?;
             return Err(Error::NoSuchUpload);
         }
+        self.uploads.note_part(upload, number, &order, open_write.as_ref());
         Ok(UploadedPart {
             number,
             size_bytes: part.size_bytes,
@@ -304,6 +326,7 @@ impl Operations {
                     match self.system.swap_document(&document_key, Some(&order), Some(&aborted.to_content())).await {
                         Err(err) if is_race(&err) => {}
                         swapped => {
+                            self.uploads.end_upload(upload);
                             self.leftovers.push(Leftover::Upload(document_key));
                             return swapped.map(|_| ());
                         }
@@ -450,6 +473,7 @@ impl Operations {
         let end = UploadDocument { state, ..document.clone() };
         let key = upload_key(bucket.id, &document.upload.key, &document.upload.id);
         let ended = self.system.swap_document(&key, Some(seen), Some(&end.to_content())).await;
+        self.uploads.end_upload(&document.upload.id);
         self.leftovers.push(Leftover::Upload(key));
         match (made, ended) {
             // The object is committed, which is what matters. The next request updates the upload's system object.

@@ -8,6 +8,7 @@ use crate::metadata::encryption::{Owner, Sealing};
 use crate::metadata::quotas::QuotaWrite;
 use crate::metadata::site_roles::FailoverRoles;
 use crate::request::coordination::{Admitted, Change, Expected};
+use crate::request::uploads::{NewWrite, WriteGuard};
 use crate::set::ballot::{Make, NewId, RecordDraft, Test};
 use crate::set::blob::{BlobSet, StoredBody};
 use crate::{Body, BodyClaims, Bucket, Conditions, Error, Protection, Versioning};
@@ -19,6 +20,7 @@ use storage_model::version::{
     AccessList, Birth, Encryption, Hlc, MadeBy, Order, Part, Tags, Version, VersionId, VersionKind,
 };
 use storage_model::wire::Fields;
+use storage_protocol::early::CHUNK_BYTES;
 use storage_protocol::references::References;
 
 /// The metadata and options of a new object: everything except its data.
@@ -108,7 +110,7 @@ impl Operations {
             access,
             protection,
             encryption,
-            expect,
+            mut expect,
             conditions,
             made_by,
             traceparent,
@@ -137,6 +139,19 @@ impl Operations {
 
         // No record references the shards yet, so after any failure from here on the garbage collector frees them.
         let set = self.sets.place(bucket.id, key, declared_bytes).await?;
+
+        // Replicators may send a large body while it arrives. Its write stays open until the commit has ended.
+        let mut open_write = None;
+        if let Some(size_bytes) = declared_bytes
+            && size_bytes > CHUNK_BYTES
+            && copied.sources().next().is_none()
+        {
+            let encryption = encryption.as_ref();
+            let write = NewWrite { bucket: &bucket, key, metadata: &metadata, tags: &tags, encryption, part: None };
+            open_write = Box::pin(self.uploads.begin(write, set.blobs().new_blob_id(), size_bytes)).await;
+            expect.tee = open_write.as_ref().map(WriteGuard::tee);
+        }
+
         let is_guarded = FailoverRoles::begin_transfer();
         let (StoredBody { data, size_bytes, etag, crc64nvme, checksums, .. }, seal) =
             self.encryptor.store_sealed(&set, body, expect, sealing).await?;
@@ -184,6 +199,7 @@ impl Operations {
 
         let new = NewVersion { key, make: &make, data, conditions: &conditions, test: None, traceparent };
         let version = self.create_version(&bucket, new, Some(QuotaWrite::Object { key, size_bytes })).await?;
+        drop(open_write);
         debug_assert!(version.birth.is_some() && version.key == key, "a PUT creates a version of its key");
         Ok(WrittenVersion { version, versioned: bucket.versioning != Versioning::Unversioned })
     }

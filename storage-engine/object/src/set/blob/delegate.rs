@@ -197,7 +197,7 @@ impl Blobs<'_> {
         }
 
         Some(Box::new(WriteOrder {
-            blob: self.new_blob_id(),
+            blob: self.blob_id_for(expect),
             size_bytes,
             md5: expect.md5,
             checksums: expect.checksums.clone(),

@@ -99,11 +99,16 @@ impl Blobs<'_> {
         {
             return stored;
         }
-        self.store_body_as(self.new_blob_id(), body, expect, cipher, skips_cache).await
+        self.store_body_as(self.blob_id_for(&expect), body, expect, cipher, skips_cache).await
+    }
+
+    /// Returns the ID for the blob of a body: the one under which its tee has announced it, or else a new one.
+    pub(super) fn blob_id_for(self, expect: &BodyClaims) -> Uuid {
+        expect.tee.as_ref().map_or_else(|| self.new_blob_id(), |tee| tee.blob)
     }
 
     /// Generates a blob ID that rises with time. New index rows are then adjacent, so older SSTables are not rewritten.
-    pub(super) fn new_blob_id(self) -> Uuid {
+    pub(crate) fn new_blob_id(self) -> Uuid {
         self.set.id.mark_blob(entropy::id_at(self.set.clock.now_millis()))
     }
 
@@ -164,7 +169,7 @@ impl Blobs<'_> {
         self,
         id: Uuid,
         body: Body,
-        expect: BodyClaims,
+        mut expect: BodyClaims,
         cipher: Option<&BodyCipher>,
         (skips_cache, small_shards): (bool, SmallShards),
     ) -> Result<StoredBody, Error> {
@@ -189,6 +194,9 @@ impl Blobs<'_> {
         let sealed = sealed.then(|| crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme));
         let mut hashes = Hashes { md5: (!expect.is_replica).then(Md5::new), sums, sealed };
         while !stripe.is_empty() {
+            if let Some(tee) = &mut expect.tee {
+                (tee.on_stripe)(&stripe);
+            }
             (stripe, hashes) = match &mut turns {
                 Some(turns) => turns.next(&mut reader, &mut writer, hashes, stripe).await?,
                 None => tokio::try_join!(reader.gather(), writer.write_stripe(hashes, stripe))?,
