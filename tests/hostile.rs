@@ -154,6 +154,8 @@ fn outgoing(version: Version) -> Outgoing {
         portion: Default::default(),
         traceparent: None,
         relayed: false,
+        extension: None,
+        on_sent: None,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests the replication of whole sites: membership, accounts, shared buckets and their settings.
 pub mod accounts;
 pub mod cancelled_expiry;
+mod compression;
 pub mod consistency;
 pub mod duplicates;
 pub mod first_locks;

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::{Clock, SystemClock};
+use test_support::data::noise;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -79,7 +80,7 @@ fn users(site: &Arc<Site>, bytes: usize, stop: CancellationToken) -> tokio::task
             if stop.is_cancelled() {
                 break;
             }
-            let body = Bytes::from(vec![b'u'; bytes]);
+            let body = noise(bytes);
             if let Ok(id) = site.s3().put(&format!("a/users/{number:05}"), body).await {
                 acked.insert(id, SystemClock.now_millis());
             }

@@ -9,9 +9,14 @@ use aws_sdk_s3::types::{BucketVersioningStatus, ObjectLockLegalHoldStatus, Versi
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
+use test_support::data::noise;
 
 async fn write(site: &Site, key: &str, text: &str) {
     site.s3.put_object().bucket(BUCKET).key(key).body(text.as_bytes().to_vec().into()).send().await.expect(key);
+}
+
+async fn write_noise(site: &Site, key: &str, size: usize) {
+    site.s3.put_object().bucket(BUCKET).key(key).body(noise(size).into()).send().await.expect(key);
 }
 
 /// Returns the current objects as `KEY=TEXT`, separated by spaces.
@@ -300,7 +305,7 @@ async fn a_write_that_was_staged_before_the_failover_is_late_too() {
     make_fra_active(&sites).await;
     fra.until_prints("status -o json", &[r#""Consistent""#]).await;
     until_contents(ams, "commit=old").await;
-    write(fra, "data", &"x".repeat(8 << 20)).await;
+    write_noise(fra, "data", 8 << 20).await;
     write(fra, "commit", "late").await;
     let carried = sites.carried();
     wait::until("the commit has had its turn", async || sites.carried() > carried + (256 << 10)).await;
@@ -400,7 +405,7 @@ async fn a_forwarded_commit_does_not_overtake_its_data() {
     let [fra, ams] = sites.first();
     fra.until_prints("status", &["site fra decides"]).await;
     // The limit delays the data, but not a forwarded write.
-    write(ams, "data", &"x".repeat(3 << 20)).await;
+    write_noise(ams, "data", 3 << 20).await;
     wait::eventually(async || Ok(ams.s3.put_object().bucket(BUCKET).key("commit").if_none_match("*").send().await?))
         .await;
     ams.kill().await;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::time::Duration;
+use test_support::data::noise;
 use tokio::time::Instant;
 
 const MIB: u64 = 1 << 20;
@@ -28,12 +29,6 @@ const SMALL: usize = 30;
 /// what the allocator keeps.
 const GROWTH_MAX: u64 = 96 * MIB;
 const TIMEOUT: Duration = Duration::from_mins(3);
-
-/// Returns bytes that do not repeat within a frame, so that they cross the network uncompressed.
-fn part(number: usize) -> Bytes {
-    let block: Vec<u8> = (0..10_007).flat_map(|at| Sha256::digest(format!("{number}/{at}"))).collect();
-    Bytes::from(block.repeat(PART_BYTES.div_ceil(block.len()))).slice(..PART_BYTES)
-}
 
 /// What a site says of each part: size, ETag of the whole, number of parts.
 async fn layout(site: &Site, key: &str, id: &str, parts: usize) -> Vec<(Option<i64>, Option<String>, Option<i32>)> {
@@ -81,11 +76,13 @@ async fn a_large_object_goes_on_where_a_cut_and_kills_of_both_ends_stopped_it() 
     ams.until_prints("status", &["unordered"]).await;
     fleet.drained(TIMEOUT).await;
     let count = (size as usize).div_ceil(PART_BYTES);
-    let mut parts: Vec<Bytes> = (0..count).map(part).collect();
+    let mut parts: Vec<Bytes> = (0..count).map(|_| noise(PART_BYTES)).collect();
     let last = &mut parts[count - 1];
     last.truncate(size as usize - (count - 1) * PART_BYTES);
     let mut whole = Sha256::new();
     parts.iter().for_each(|part| whole.update(part));
+    // The parts would otherwise cross while they are uploaded.
+    line.set(Fault::Cut);
     let upload = ams.s3().upload("large", &parts).await.expect("an upload");
     drop(parts);
 

@@ -11,6 +11,7 @@ use isthmus_report::LinkReport;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 use storage_core::clock::{Clock, SystemClock};
+use test_support::data::noise;
 use tokio::time::Instant;
 
 /// What the peer holds with the default rule and grant, after the writes of [`write_and_delete`].
@@ -154,7 +155,7 @@ async fn each_bandwidth_limit_slows_replication_down() {
         settled(fra, BUCKET).await;
         let began = Instant::now();
         for key in ["a", "b", "c", "d"] {
-            fra.s3().put(key, Bytes::from(vec![0; 64 << 10])).await.expect("write an object");
+            fra.s3().put(key, noise(64 << 10)).await.expect("write an object");
         }
         until("all objects arrive", fra, async || ams.s3().ids(BUCKET, "").await.len() == 4).await;
         assert!(began.elapsed() > Duration::from_millis(2_500), "{file} {spec}: 256 KiB took {:?}", began.elapsed());

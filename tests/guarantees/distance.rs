@@ -4,6 +4,7 @@ use super::sites::Sites;
 use crate::harness::{self, Layout, Site};
 use aws_sdk_s3::types::ServerSideEncryption;
 use serde_json::{Value as Json, json};
+use test_support::data::noise;
 
 async fn transport(site: &Site) -> Json {
     let output = site.cli(&["peer", "explain", "ams", "-o", "json"]).await;
@@ -17,7 +18,7 @@ async fn objects_of_every_kind_reach_two_distant_sites_through_a_kill() {
     let [fra, ams] = sites.pair();
     let mut written = Vec::new();
     for (key, size) in [("inline", 300_000), ("streamed", 3 * MIB), ("chunked", 20 * MIB)] {
-        let body = content(key, size);
+        let body = noise(size);
         written.push((key.to_owned(), fra.orders().write_object(key, &body).await, body.clone()));
         let key = format!("encrypted/{key}");
         let encrypted =
@@ -48,10 +49,9 @@ async fn a_link_can_be_measured_and_a_configured_limit_holds_and_is_named() {
     assert!(fra.run_failing("peer explain nobody --measure").await.contains("not a peer site"));
 
     sites.set_options(fra, &json!({"bandwidthLimit": "200Ki"}));
-    let body = content("slow", 8 * MIB);
     fra.until("the limit applies", async || {
         if fra.try_run("peer explain ams").await.0 == 0 {
-            fra.orders().write_object("slow", &body).await;
+            fra.orders().write_object("slow", &noise(8 * MIB)).await;
         }
         let report = transport(fra).await;
         let is_within = report["sent_bytes_per_second"].as_f64().is_some_and(|rate| (1e5..3e5).contains(&rate));
@@ -70,7 +70,7 @@ async fn a_new_write_overtakes_the_existing_objects_of_a_new_rule_without_order(
     sites.all.iter().for_each(Site::spawn_all);
     sites.until_ready().await;
     for number in 0..60 {
-        fra.orders().write_object(&format!("old/{number}"), &content("old", 20_000)).await;
+        fra.orders().write_object(&format!("old/{number}"), &noise(20_000)).await;
     }
     sites.set_options(fra, &json!({"ordering": "PerKey", "destinations": [{"peer": "ams", "bandwidthLimit": "20Ki"}]}));
     ams.until("the backfill has begun", async || !ams.orders().keys("old/").await.is_empty()).await;
@@ -90,7 +90,6 @@ async fn a_new_write_overtakes_the_existing_objects_of_a_new_rule_without_order(
 async fn the_limits_of_the_peer_and_the_site_are_named() {
     let sites = Sites::start(json!({})).await;
     let [fra, _] = sites.pair();
-    let body = content("slow", 50_000);
     for (file, setting, limit) in [
         ("rules/Peer-ams.yaml", "bandwidthLimit: 100Ki", "peer_bandwidth"),
         ("rules/site.yaml", "bandwidthLimit: 100Ki", "site_bandwidth"),
@@ -99,7 +98,8 @@ async fn the_limits_of_the_peer_and_the_site_are_named() {
         let limited = format!("spec:\n  {setting}\n");
         fra.edit(file, "spec:\n", &limited);
         fra.until(limit, async || {
-            futures::future::join_all(["a", "b", "c", "d"].map(|key| fra.orders().write_object(key, &body))).await;
+            let objects = ["a", "b", "c", "d"].map(|key| (key, noise(50_000)));
+            futures::future::join_all(objects.each_ref().map(|(key, body)| fra.orders().write_object(key, body))).await;
             transport(fra).await["limit"] == limit
         })
         .await;
@@ -107,7 +107,7 @@ async fn the_limits_of_the_peer_and_the_site_are_named() {
     }
     fra.run(&format!("rule suspend {BUCKET}"), 0).await;
     fra.until("a backlog that is not sent has no known limit", async || {
-        fra.orders().write_object("waits", &body).await;
+        fra.orders().write_object("waits", &noise(50_000)).await;
         let report = transport(fra).await;
         report["limit"] == "unknown" && report["backlog_seconds"].is_null()
     })

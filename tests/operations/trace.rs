@@ -12,6 +12,7 @@ use aws_sdk_s3::types::{
 use std::fs;
 use std::time::{Duration, Instant};
 use storage_core::clock::{Clock, SystemClock};
+use test_support::data::noise;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 const KEY: &str = "a-key-that-nobody-shows";
@@ -103,7 +104,7 @@ fn with(traceparent: Option<String>) -> impl Fn(&mut HttpRequest) + Send + Sync 
 
 /// The id of the version it made.
 async fn put(site: &Site, key: &str, size: usize, traceparent: Option<String>) -> String {
-    let body = ByteStream::from(vec![7; size]);
+    let body = ByteStream::from(noise(size));
     let request = site.s3().client.put_object().bucket(BUCKET).key(key).body(body).customize();
     let sent = request.mutate_request(with(traceparent)).send().await.expect("an acked put");
     sent.version_id.expect("the bucket has versions")

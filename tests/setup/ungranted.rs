@@ -14,7 +14,7 @@ use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use isthmus_peer::frame::reconcile::{self, Answer};
 use isthmus_peer::frame::roles::RoleNews;
 use isthmus_peer::frame::{Frame, Hello, Message, PROTOCOL_VERSION, Put, PutBody};
-use isthmus_peer::{Ack, Portion, visit};
+use isthmus_peer::{Ack, HeldAsk, Portion, visit};
 use std::collections::BTreeSet;
 use storage_core::identity::{Identity, IdentityFiles};
 use storage_model::version::{Birth, Hlc, Order, Origin, Stamp, Version, VersionId, VersionKind};
@@ -67,6 +67,7 @@ fn expected(message: &Message) -> (usize, Outcome) {
             Act::TakeOver { .. } => (28, Outcome::Refused),
         },
         Message::Roles(_) => (29, Outcome::Refused),
+        Message::Held(_) => (30, Outcome::Refused),
         Message::Hello(_) => (17, Outcome::Harmless),
         Message::Ping(_) => (18, Outcome::Harmless),
         Message::Pong { .. } => (19, Outcome::Harmless),
@@ -80,7 +81,7 @@ fn expected(message: &Message) -> (usize, Outcome) {
         Message::Found(_) => (27, Outcome::Closed),
     }
 }
-const FRAME_KINDS: usize = 30;
+const FRAME_KINDS: usize = 31;
 
 /// The number of a question's kind.
 fn kind(question: &Question) -> usize {
@@ -117,6 +118,7 @@ fn puts(bucket: &str) -> Vec<Message> {
             body,
             portion,
             terms: None,
+            extension: None,
             unknown,
         };
         Message::Put(Box::new(put))
@@ -187,8 +189,10 @@ fn frames(bucket: &str) -> Vec<Message> {
         BucketAsk { link: "link".into(), epoch: 1, bucket: bucket.into(), documents, relayed: false, stores, unknown };
     let steps = [Act::Check, Act::Prepare { ttl_millis: 60_000 }, Act::End, Act::Unknown(200)].map(drill);
     let news = RoleNews { link: "link".into(), bucket: bucket.into(), prefix: String::new(), view: Default::default() };
+    let held = HeldAsk { link: "link".into(), epoch: 1, bucket: bucket.into(), retain: Some(Vec::new()) };
     let others = vec![
         Message::Roles(vec![news]),
+        Message::Held(Box::new(held)),
         Message::Bucket(Box::new(ask)),
         hello(),
         Message::Ping(1),
@@ -260,7 +264,9 @@ impl Caller {
         loop {
             while let Some((frame, _)) = Frame::decode(&mut buffer).unwrap() {
                 match frame.message {
-                    Message::Ack(Ack::Refused(why)) => return (Outcome::Refused, why.message),
+                    Message::Ack(Ack::Refused(why)) | Message::Answer(Answer::Held(Err(why))) => {
+                        return (Outcome::Refused, why.message);
+                    }
                     Message::Answer(Answer::Refused(why)) | Message::Found(ReadAnswer::Refused(why)) => {
                         return (Outcome::Refused, why);
                     }

@@ -4,6 +4,7 @@ use crate::harness::mesh::Sites;
 use crate::manifests::chart;
 use anyhow::ensure;
 use serde_json::{Value as Json, json};
+use test_support::data::noise;
 
 /// Waits until the sender and the receiver report these states, ordered by bucket.
 async fn until_states([from, to]: [&Site; 2], expected: &[(&str, &str)]) {
@@ -64,7 +65,7 @@ async fn a_blocker_is_named_and_skipped_and_the_survivor_remembers_each_state() 
     tokio::join!(fra.create_bucket("other"), fra.create_bucket("table"));
     until_states([fra, ams], &[("other", "Consistent"), ("table", "Consistent")]).await;
     fra.run("rule skip table", 1).await;
-    fra.s3.put_object().bucket("table").key("data").body(vec![7; 20 << 20].into()).send().await.unwrap();
+    fra.s3.put_object().bucket("table").key("data").body(noise(20 << 20).into()).send().await.unwrap();
     tokio::join!(fra.put("table", "commit"), fra.put("other", "key"));
     ams.until_has("other", "key").await;
 
@@ -93,7 +94,7 @@ async fn the_survivor_knows_of_a_commit_that_overtook_its_data_just_before_the_l
         ams.share(&["fra"], json!({}));
         fra.create_bucket("table").await;
         until_states([fra, ams], &[("table", "Consistent")]).await;
-        fra.s3.put_object().bucket("table").key("data").body(vec![7; 20 << 20].into()).send().await.unwrap();
+        fra.s3.put_object().bucket("table").key("data").body(noise(20 << 20).into()).send().await.unwrap();
         fra.put("table", "commit").await;
         fra.until_succeeds(command).await;
         ams.until_has("table", "commit").await;

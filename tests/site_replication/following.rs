@@ -8,6 +8,7 @@ use aws_sdk_s3::types::{Delete, ObjectIdentifier};
 use isthmus_report::site_replication::MemberState;
 use serde_json::json;
 use std::time::Duration;
+use test_support::data::noise;
 
 /// Returns the value of the first series with this name and label.
 pub async fn metric(site: &Site, name: &str, label: &str) -> Option<f64> {
@@ -175,9 +176,7 @@ async fn a_mesh_sends_data_once_and_relays_deletes() {
     }
     sites.until_in_sync().await;
     sites.set_line(fra, waw, LineState::Up(Duration::from_millis(200)));
-    // Encrypted objects are not compressed on the way.
-    let large = fra.s3.put_object().bucket("media").key("large").server_side_encryption("AES256".into());
-    large.body(vec![7; SIZE].into()).send().await.unwrap();
+    fra.s3.put_object().bucket("media").key("large").body(noise(SIZE).into()).send().await.unwrap();
     ams.until_has("media", "large").await;
     ams.until_succeeds("rule verify site:media:waw").await;
     let relayed = metric(ams, "peer_sent_bytes_total", "waw").await.unwrap();

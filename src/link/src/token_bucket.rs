@@ -5,6 +5,8 @@
 
 /// How much unused bandwidth may be saved up, as a time. 100 ms smooths out jitter without allowing a large burst.
 const BURST_MICROS: u64 = 100_000;
+/// For how long a refund can be used. It must not allow a burst after a pause.
+const REFUND_MICROS: u64 = 1_000_000;
 /// How many times in a row a bulk link yields to an interactive one.
 const YIELDS_MAX: u32 = 7;
 /// How long a bulk link waits after it has yielded to an interactive one.
@@ -24,13 +26,16 @@ pub struct TokenBucket {
     rate: Option<u64>,
     free_at_micros: u64,
     gave_way: u32,
+    /// Bytes that were charged but not sent. They are used first, so they never exceed what was charged in advance at one time.
+    refunded_bytes: u64,
+    refunded_at_micros: u64,
 }
 
 impl TokenBucket {
     /// Sets the bandwidth limit, or removes it with `None`. Setting the same limit again has no effect.
     pub fn set(&mut self, bytes_per_second: Option<u64>) {
         if self.rate != bytes_per_second {
-            (self.rate, self.free_at_micros, self.gave_way) = (bytes_per_second, 0, 0);
+            *self = TokenBucket { rate: bytes_per_second, ..TokenBucket::default() };
         }
     }
 
@@ -50,7 +55,9 @@ impl TokenBucket {
     /// # Errors
     /// Returns the time at which to try again, on the same clock as `now_micros`.
     pub fn take(&mut self, now_micros: u64, bytes: u64, class: Class, is_wanted: bool) -> Result<(), u64> {
-        let Some(rate) = self.rate else { return Ok(()) };
+        if self.rate.is_none() {
+            return Ok(());
+        }
         if self.free_at_micros > now_micros {
             return Err(self.free_at_micros);
         }
@@ -61,10 +68,39 @@ impl TokenBucket {
             }
             self.gave_way = 0;
         }
-        let micros = u128::from(bytes) * 1_000_000 / u128::from(rate.max(1));
+        self.charge(now_micros, bytes);
+        Ok(())
+    }
+
+    /// Corrects a charge once it is known how many bytes were sent for it, after compression and padding.
+    pub fn settle(&mut self, now_micros: u64, charged_bytes: u64, sent_bytes: u64) {
+        if self.rate.is_none() {
+            return;
+        }
+        if sent_bytes > charged_bytes {
+            return self.charge(now_micros, sent_bytes - charged_bytes);
+        }
+        self.expire_refund(now_micros);
+        self.refunded_bytes = self.refunded_bytes.saturating_add(charged_bytes - sent_bytes);
+        self.refunded_at_micros = now_micros;
+    }
+
+    fn charge(&mut self, now_micros: u64, bytes: u64) {
+        let Some(rate) = self.rate else { return };
+        self.expire_refund(now_micros);
+        let prepaid_bytes = bytes.min(self.refunded_bytes);
+        self.refunded_bytes -= prepaid_bytes;
+
+        let micros = u128::from(bytes - prepaid_bytes) * 1_000_000 / u128::from(rate.max(1));
         let start = self.free_at_micros.max(now_micros.saturating_sub(BURST_MICROS));
         self.free_at_micros = start.saturating_add(u64::try_from(micros).unwrap_or(u64::MAX));
-        Ok(())
+    }
+
+    /// The time that a refund can be used begins when the bucket lets bytes pass again.
+    fn expire_refund(&mut self, now_micros: u64) {
+        if now_micros.saturating_sub(self.refunded_at_micros.max(self.free_at_micros)) > REFUND_MICROS {
+            self.refunded_bytes = 0;
+        }
     }
 }
 
@@ -82,6 +118,28 @@ mod tests {
         }
         assert_eq!(refused, YIELDS_MAX);
         assert!(bucket.take(2_000_000, 1, Class::Interactive, true).is_ok());
+    }
+
+    #[test]
+    fn a_refund_is_used_once_and_not_after_a_pause() {
+        for (pause_micros, expected_bytes) in [(0, 900), (2 * REFUND_MICROS, 100)] {
+            let mut bucket = TokenBucket::default();
+            bucket.set(Some(1_000));
+            bucket.take(0, 1_000, Class::Interactive, false).unwrap();
+            bucket.settle(0, 1_000, 100);
+            let now = 1_000_000 + pause_micros;
+            let passed = std::iter::from_fn(|| bucket.take(now, 1, Class::Interactive, false).ok()).count();
+            assert_eq!(passed, expected_bytes + 1);
+        }
+    }
+
+    #[test]
+    fn padding_is_charged_afterwards() {
+        let mut bucket = TokenBucket::default();
+        bucket.set(Some(1_000));
+        bucket.take(0, 100, Class::Interactive, false).unwrap();
+        bucket.settle(0, 100, 4_000);
+        assert_eq!(bucket.take(0, 1, Class::Interactive, false), Err(4_000_000));
     }
 
     #[test]

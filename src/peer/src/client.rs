@@ -237,6 +237,31 @@ impl Connection {
         self.shared.abilities.takes_pieces
     }
 
+    /// Whether the peer stores chunks of segments, and assembles versions from them.
+    pub fn takes_segments(&self) -> bool {
+        self.shared.abilities.takes_segments
+    }
+
+    /// Whether the peer expands a body that is a patch.
+    pub fn takes_deltas(&self) -> bool {
+        self.shared.abilities.takes_deltas
+    }
+
+    /// Whether data waits for the network, in either session.
+    pub fn is_network_limited(&self) -> bool {
+        self.shared.is_network_limited() || self.shared.pooled_session().is_some_and(|it| it.is_network_limited())
+    }
+
+    /// Whether spending CPU time to save bytes pays now: the network is the limit, or the connection's share of a core is not used up.
+    pub fn is_saving_worthwhile(&self) -> bool {
+        self.shared.meter.governor.has_time() || self.is_network_limited()
+    }
+
+    /// Counts CPU time that was spent on saving bytes against the connection's share of a core.
+    pub fn note_saving_time(&self, time: Duration) {
+        self.shared.meter.governor.spend(time);
+    }
+
     /// Whether the peer stages the versions that have a slot.
     pub fn publishes(&self) -> bool {
         self.shared.abilities.publishes
@@ -287,6 +312,10 @@ impl Drop for Connection {
 impl Shared {
     fn peer_gone_error(&self) -> Error {
         Error::PeerGone(self.ended.borrow().clone().unwrap_or(Ended::Closed))
+    }
+
+    fn is_network_limited(&self) -> bool {
+        self.pool.as_ref().map_or_else(|| self.outbox.is_full(), Pool::is_network_limited)
     }
 
     fn register(&self, waiter: Waiter) -> Result<u32, Error> {
@@ -383,6 +412,7 @@ impl Shared {
             | Message::Read(_)
             | Message::Contents(_)
             | Message::Roles(_)
+            | Message::Held(_)
             | Message::Drill(_) => {
                 return Err(Ended::Protocol("the receiver sent a frame that only a sender may send"));
             }

@@ -154,6 +154,11 @@ impl Outbox {
         self.room.clone().acquire_many_owned(wanted).await.map_err(|_| Ended::Stopped)
     }
 
+    /// Whether frames wait because the connection does not take them.
+    pub fn is_full(&self) -> bool {
+        self.room.available_permits() < DATA_BYTES_MAX
+    }
+
     /// Queues an encoded data frame.
     pub fn data(&self, bytes: Bytes, room: OwnedSemaphorePermit) {
         let _ = self.data.send((bytes, Some(room)));

@@ -12,7 +12,9 @@ pub mod bucket;
 mod compression;
 pub mod content;
 pub mod drill;
+pub mod extension;
 mod goodbye;
+pub mod held;
 mod hello;
 mod put;
 pub mod read;
@@ -21,9 +23,9 @@ pub mod roles;
 pub mod store;
 
 pub use ack::PIECES_MAX;
-pub(super) use compression::compress;
+pub(super) use compression::{Compression, Effort};
 pub(super) use goodbye::{old_release, protocol_mismatch};
-pub(super) use hello::{FEATURES, PIECES, PoolRole, STORE, release_among, release_feature};
+pub(super) use hello::{DELTAS, FEATURES, PIECES, PoolRole, SEGMENTS, STORE, release_among, release_feature};
 pub use hello::{FEATURES_MAX, Hello, LINKS_MAX, PROTOCOL_VERSION, Windows};
 pub use put::{Put, PutBody};
 
@@ -32,6 +34,7 @@ use bucket::BucketAsk;
 use bytes::{BufMut, Bytes, BytesMut};
 use content::ContentAsk;
 use drill::DrillAsk;
+use held::HeldAsk;
 use isthmus_link::reconcile::RangeQuestion;
 use minicbor::{Decode, Decoder};
 use read::{ReadAnswer, ReadRequest};
@@ -56,7 +59,7 @@ mod flag {
     pub const PUT_BODY_STREAMED: u8 = 2;
     pub const PUT_RELAYED: u8 = 4;
     pub const END_ABORT: u8 = 1;
-    /// The payload of a Put, Data or Found frame is compressed. Only pooled sessions use it.
+    /// The payload of a Put, Data or Found frame is compressed.
     pub const COMPRESSED: u8 = 128;
 }
 
@@ -137,6 +140,8 @@ pub enum Message {
     Drill(Box<DrillAsk>),
     /// The sender's views on deciding sites.
     Roles(Vec<roles::RoleNews>),
+    /// Asks which chunks of segments the receiver holds.
+    Held(Box<HeldAsk>),
     /// A frame of a type that this release does not know. It is skipped: newer builds may have more types.
     Unknown(u8),
 }
@@ -170,6 +175,7 @@ mod kind {
     pub const CONTENTS: u8 = 40;
     pub const ROLES: u8 = 50;
     pub const PADDING: u8 = 60;
+    pub const HELD: u8 = 70;
 }
 
 /// A frame that only fills the link, to measure it. Its payload is skipped like that of an unknown frame.
@@ -338,6 +344,7 @@ impl Message {
             Message::Drill(ask) => (kind::DRILL, 0, ask.to_fields().to_bytes(), None),
             Message::Contents(ask) => (kind::CONTENTS, 0, ask.to_fields().to_bytes(), None),
             Message::Roles(news) => (kind::ROLES, 0, roles::to_fields(news).to_bytes(), None),
+            Message::Held(ask) => (kind::HELD, 0, ask.to_fields().to_bytes(), None),
             Message::Unknown(kind) => (*kind, 0, Vec::new(), None),
         }
     }
@@ -370,6 +377,7 @@ impl Message {
             kind::CONTENTS => Message::Contents(Box::new(ContentAsk::from_fields(Fields::parse(payload)?)?)),
             kind::DRILL => Message::Drill(Box::new(DrillAsk::from_fields(Fields::parse(payload)?)?)),
             kind::ROLES => Message::Roles(roles::from_fields(Fields::parse(payload)?)?),
+            kind::HELD => Message::Held(Box::new(HeldAsk::from_fields(Fields::parse(payload)?)?)),
             other => Message::Unknown(other),
         })
     }

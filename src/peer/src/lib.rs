@@ -11,12 +11,16 @@ pub mod client;
 pub mod connection;
 pub mod endpoints;
 pub mod frame;
+mod governor;
 pub mod instances;
 pub mod ordered;
 mod pool;
 pub mod server;
 pub mod socket;
 pub mod visit;
+
+pub use frame::extension::{DELTA_BYTES_MAX, DELTA_RANGES_MAX, Delta, Extension, SEGMENTS_MAX};
+pub use frame::held::{HeldAsk, RETAINED_MAX};
 
 use async_trait::async_trait;
 use frame::bucket::BucketAsk;
@@ -34,9 +38,20 @@ use storage_model::version::Version;
 use storage_model::wire::Fields;
 use storage_protocol::Body;
 use storage_protocol::coordination::{Outcome, WritePreconditions};
+use storage_protocol::early::Held;
 
 /// Returns whether frames of a link may be sent right now.
 pub type MaySend = Arc<dyn Fn() -> bool + Send + Sync>;
+
+/// Counts the object data that a link sends, also against its bandwidth limits.
+pub trait Accounting: Send + Sync {
+    /// Records a frame that carries `plain_bytes` of a body, which take `wire_bytes` after compression and padding.
+    fn sent(&self, plain_bytes: u64, wire_bytes: u64);
+    /// Whether a bandwidth limit delays the link now.
+    fn is_limited(&self) -> bool;
+}
+
+pub type OnSent = Arc<dyn Accounting>;
 
 /// An authenticated peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +94,10 @@ pub struct Outgoing {
     pub traceparent: Option<String>,
     /// Whether the version may contain changes from other sites than the sender, as in relaying and repair.
     pub relayed: bool,
+    /// Requires [`takes_segments`](client::Connection::takes_segments) or [`takes_deltas`](client::Connection::takes_deltas).
+    pub extension: Option<Box<Extension>>,
+    /// Is told of each frame that carries a part of the body.
+    pub on_sent: Option<OnSent>,
 }
 
 /// A version received from a peer whose certificate was verified.
@@ -95,6 +114,7 @@ pub struct Incoming {
     pub portion: Portion,
     pub traceparent: Option<String>,
     pub relayed: bool,
+    pub extension: Option<Box<Extension>>,
 }
 
 /// The receiver's response to one version.
@@ -143,6 +163,18 @@ pub trait Receiver: Send + Sync + 'static {
     /// Whether this receiver supports chunked transfer of large versions, as announced in Hello.
     fn takes_pieces(&self) -> bool {
         false
+    }
+    /// Whether this receiver stores chunks of segments and assembles versions from them, as announced in Hello.
+    fn takes_segments(&self) -> bool {
+        false
+    }
+    /// Whether this receiver expands a body that is a [`Delta`], as announced in Hello.
+    fn takes_deltas(&self) -> bool {
+        false
+    }
+    /// Lists the chunks of segments that this site holds for a peer, if the peer is authorized. The default implementation refuses.
+    async fn held_segments(&self, _site: &str, _peer: &str, _ask: HeldAsk) -> Result<Held, Why> {
+        Err(lacks_segments())
     }
     /// What the receiver's store can do, as announced in Hello.
     fn capabilities(&self) -> &'static [Capability] {
@@ -196,6 +228,10 @@ pub trait Receiver: Send + Sync + 'static {
 
 fn cannot_stage() -> Ack {
     Ack::Retry { after_ms: 0, why: Why::new(Reason::Unavailable, "the peer cannot stage versions") }
+}
+
+fn lacks_segments() -> Why {
+    Why::new(Reason::Unavailable, "the peer does not take segments")
 }
 
 #[cfg(test)]

@@ -190,6 +190,11 @@ impl Pool {
         state.scheduler.target_delay = delay;
     }
 
+    /// Sets whether packets queue on the path.
+    pub fn set_link_full(&self, is_full: bool) {
+        self.state().scheduler.is_link_full = is_full;
+    }
+
     /// Retires all members but the `keep` that were heard from last.
     pub fn shrink_to(&self, keep: usize) {
         let mut state = self.state();

@@ -458,6 +458,12 @@ impl Server {
         if self.receiver.takes_pieces() {
             hello.features.push(PIECES.into());
         }
+        if self.receiver.takes_segments() {
+            hello.features.push(frame::SEGMENTS.into());
+        }
+        if self.receiver.takes_deltas() {
+            hello.features.push(frame::DELTAS.into());
+        }
         if self.receiver.publishes() {
             hello.features.push(super::ordered::PUBLISHES.into());
         }

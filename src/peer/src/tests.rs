@@ -1,6 +1,7 @@
 //! Tests the peer protocol on loopback with real TLS: delivery, rejection, and the effect of a slow, dead or
 //! misbehaving side on the other.
 mod distance;
+mod extensions;
 mod network;
 mod refused;
 mod rig;

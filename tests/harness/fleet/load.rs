@@ -8,6 +8,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use test_support::data::noise;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -183,6 +184,5 @@ impl Client {
 pub fn body(size: usize) -> Bytes {
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);
     let head = format!("body number {number}\n").into_bytes();
-    let rest = (0..size).map(|i| (i as u64).wrapping_mul(number | 1).wrapping_shr(7) as u8);
-    head.into_iter().chain(rest).collect()
+    [&head[..], &noise(size)[..]].concat().into()
 }

@@ -1,5 +1,5 @@
 //! The features of a peer that depend on its store, which it announces in its Hello frame.
-use crate::frame::{PIECES, STORE};
+use crate::frame::{DELTAS, PIECES, SEGMENTS, STORE};
 use crate::ordered::PUBLISHES;
 use isthmus_report::capability::Capability;
 
@@ -7,6 +7,8 @@ use isthmus_report::capability::Capability;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Abilities {
     pub takes_pieces: bool,
+    pub takes_segments: bool,
+    pub takes_deltas: bool,
     pub publishes: bool,
     /// What the peer's store has declared that it cannot do.
     pub store_lacks: Vec<Capability>,
@@ -19,6 +21,8 @@ impl Abilities {
         let declaration = features.iter().find_map(|feature| feature.strip_prefix(STORE));
         Abilities {
             takes_pieces: has(PIECES),
+            takes_segments: has(SEGMENTS),
+            takes_deltas: has(DELTAS),
             publishes: has(PUBLISHES),
             store_lacks: declaration.map(Capability::missing_from).unwrap_or_default(),
         }

@@ -83,6 +83,7 @@ pub(super) async fn keep_members(main: Arc<Shared>, pooled: Arc<Shared>, dialer:
             main.ping_after((round_trip.base / 2).max(TICK));
         }
         pool.set_target_delay(round_trip.target_delay());
+        pool.set_link_full(round_trip.has_queue());
         pooled.flow.limit_window(snapshot.window_bytes);
         let wanted = controller.wanted(now, snapshot, round_trip, main.meter.totals()).min(limit);
         let kept = kept_members(wanted, limit, now - grown_at).min(snapshot.members_max.max(wanted));

@@ -1,5 +1,6 @@
 //! Measures the traffic to one peer, and finds what limits it by sampling what its transfers are waiting for.
 use super::{Connection, Shared};
+use crate::governor::Governor;
 use crate::socket::Traffic;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -72,6 +73,7 @@ pub struct TransportStats {
 pub(super) struct Meter {
     pub traffic: Arc<Traffic>,
     pub compression_saved_bytes: AtomicU64,
+    pub governor: Governor,
     /// The number of responses to reads.
     pub reads: AtomicU64,
     /// The number of transfers in each [`Stage`].

@@ -4,13 +4,13 @@ use super::meter::Stage;
 use super::{Connection, Error, Priority, Shared, Waiter};
 use crate::connection::{self, INLINE_BYTES_MAX, Outbox};
 use crate::frame::{
-    FRAME_BYTES_MAX, Frame, Message, Put, PutBody, as_streamed, compress, credit_cost, on_stream, padding,
+    Compression, FRAME_BYTES_MAX, Frame, Message, Put, PutBody, as_streamed, credit_cost, on_stream, padding,
     with_room_for,
 };
 use crate::ordered::{self, Slot};
-use crate::{Ack, MaySend, Outgoing, Portion};
+use crate::{Ack, Extension, MaySend, OnSent, Outgoing, Portion};
 use bytes::{Bytes, BytesMut};
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use isthmus_link::planted::{self, Planted};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,13 +21,21 @@ use tokio::time::Instant;
 
 /// The least that a version counts against the bytes that are read ahead, which also limits the number of small ones.
 const READ_AHEAD_COST_MIN: usize = 16 << 10;
+/// The least data of a frame that is sent before it is full, because a bandwidth limit holds back the rest.
+const PARTIAL_FRAME_BYTES_MIN: usize = 32 << 10;
 
 /// What the frames of one version have in common.
 struct Transfer {
     may_send: MaySend,
     priority: Priority,
-    /// The compressed size of an encrypted object would tell an observer about its content.
-    may_compress: bool,
+    compression: Compression,
+    on_sent: Option<OnSent>,
+}
+
+impl Transfer {
+    fn is_bandwidth_limited(&self) -> bool {
+        self.on_sent.as_ref().is_some_and(|link| link.is_limited())
+    }
 }
 
 impl Connection {
@@ -65,8 +73,9 @@ impl Connection {
     pub async fn send_padding(&self, bytes: usize) -> Result<(), Error> {
         let frame = padding(bytes).map_err(|_| Error::TooLarge { bytes })?;
         let session = self.shared.path(Priority::Bulk, u64::MAX).await.session;
-        let transfer = Transfer { may_send: Arc::new(|| true), priority: Priority::Bulk, may_compress: false };
-        let (frame, room) = session.prepare(frame, &transfer).await?;
+        let may_send = Arc::new(|| true);
+        let transfer = Transfer { may_send, priority: Priority::Bulk, compression: Compression::Never, on_sent: None };
+        let (frame, room) = session.prepare(frame, 0, &transfer).await?;
         session.outbox.data(frame, room);
         Ok(())
     }
@@ -78,11 +87,21 @@ impl Connection {
         slot: Option<Slot>,
         priority: Priority,
     ) -> Result<Ack, Error> {
-        let may_compress = outgoing.version.birth.as_ref().is_none_or(|birth| birth.encryption.is_none());
-        let size = match outgoing.portion {
+        // Release 0.4.0 would ignore the extension, and take a patch or a segment for the version's own data.
+        let extension = outgoing.extension.filter(|it| **it != Extension::default());
+        if let Some(ack) = extension.as_ref().and_then(|it| it.unsupported(self.takes_segments(), self.takes_deltas()))
+        {
+            return Ok(ack);
+        }
+
+        let patch_bytes = extension.as_ref().and_then(|it| Some(it.delta.as_ref()?.patch_bytes));
+        let compression = Compression::of(&outgoing.version, patch_bytes.is_some());
+        // The last chunk is shorter than `piece_bytes`, and the size of an inline body must be exact.
+        let is_streamed = patch_bytes.is_none() && matches!(outgoing.portion, Portion::Piece { .. });
+        let size = match (patch_bytes, outgoing.portion) {
             _ if outgoing.body.is_none() => 0,
-            // Pieces are too large to travel inside a Put.
-            Portion::Piece { piece_bytes, .. } => piece_bytes,
+            (Some(patch_bytes), _) => patch_bytes,
+            (None, Portion::Piece { piece_bytes, .. }) => piece_bytes,
             _ => outgoing.version.birth.as_ref().map_or(0, |b| b.sent_bytes()),
         };
         let put = Put {
@@ -95,9 +114,10 @@ impl Connection {
             body: if outgoing.body.is_some() { PutBody::Inline(Bytes::new()) } else { PutBody::None },
             portion: outgoing.portion,
             terms,
+            extension,
             unknown: ordered::to_fields(slot),
         };
-        let transfer = Transfer { may_send: outgoing.may_send, priority, may_compress };
+        let transfer = Transfer { may_send: outgoing.may_send, priority, compression, on_sent: outgoing.on_sent };
         // The stream ID is set later, when the frame is sent.
         let head = put.encode(0).map_err(|_| Error::TooLarge { bytes: FRAME_BYTES_MAX })?;
         let head_bytes = credit_cost(&head);
@@ -108,7 +128,7 @@ impl Connection {
             return Err(Error::TooLarge { bytes: head_bytes });
         }
         match outgoing.body {
-            Some(body) if size > INLINE_BYTES_MAX || head_bytes + size as usize > half => {
+            Some(body) if is_streamed || size > INLINE_BYTES_MAX || head_bytes + size as usize > half => {
                 // Boxed, so that the future of every small push does not have the size of this one.
                 Box::pin(session.push_streamed(as_streamed(head), body, size, &transfer)).await
             }
@@ -156,21 +176,35 @@ impl Shared {
         if self.leaving.load(Ordering::Acquire) { Err(self.peer_gone_error()) } else { Ok(slot) }
     }
 
-    /// Compresses a frame if that helps, and waits for room in the outbox. The caller must queue the frame without waiting again,
-    /// because this is also the last check that the link is still owned.
-    async fn prepare(&self, mut frame: Bytes, transfer: &Transfer) -> Result<(Bytes, OwnedSemaphorePermit), Error> {
+    /// Compresses a frame with `body_bytes` of a body if that helps, and waits for room in the outbox. The caller must queue the
+    /// frame without waiting again, because this is also the last check that the link is still owned.
+    async fn prepare(
+        &self,
+        frame: Bytes,
+        body_bytes: usize,
+        transfer: &Transfer,
+    ) -> Result<(Bytes, OwnedSemaphorePermit), Error> {
+        let plain_bytes = frame.len();
+        let is_limited = || self.is_network_limited() || transfer.is_bandwidth_limited();
+        let frame = self.meter.governor.compress(frame, transfer.compression, is_limited);
+
         let _waiting = self.meter.enter(Stage::Send);
         let yields = transfer.priority == Priority::Bulk && self.pool.is_some();
         let _turn = if yields { Some(self.acquire_window(&self.flow.bulk_turn, 1).await?) } else { None };
-        if transfer.may_compress
-            && self.pool.as_ref().is_some_and(|pool| pool.is_network_limited())
-            && let Some(compressed) = compress(&frame)
-        {
-            self.meter.compression_saved_bytes.fetch_add((frame.len() - compressed.len()) as u64, Ordering::Relaxed);
-            frame = compressed;
-        }
         let room = self.outbox.room(&frame).await.map_err(|_| self.peer_gone_error())?;
-        if (transfer.may_send)() { Ok((frame, room)) } else { Err(Error::NotOwned) }
+        if !(transfer.may_send)() {
+            return Err(Error::NotOwned);
+        }
+
+        if frame.len() < plain_bytes {
+            self.meter.compression_saved_bytes.fetch_add((plain_bytes - frame.len()) as u64, Ordering::Relaxed);
+        }
+        if let Some(link) = transfer.on_sent.as_ref().filter(|_| body_bytes > 0) {
+            // The record is compressed together with the body, so the whole frame counts once it is smaller than the body.
+            let padding_bytes = frame.len().saturating_sub(plain_bytes);
+            link.sent(body_bytes as u64, frame.len().min(body_bytes + padding_bytes) as u64);
+        }
+        Ok((frame, room))
     }
 
     async fn wait_for_ack<T>(&self, acked: impl Future<Output = T>) -> T {
@@ -199,7 +233,7 @@ impl Shared {
             }
             None => head,
         };
-        let (frame, room) = self.prepare(frame, transfer).await?;
+        let (frame, room) = self.prepare(frame, size, transfer).await?;
         drop(read_ahead);
         let (ack, acked) = oneshot::channel();
         let stream = self.register(Waiter::Push { slot, credit: Arc::new(Semaphore::new(0)), ack })?;
@@ -217,7 +251,7 @@ impl Shared {
         let _reserved = self.spend_credit(&self.flow.body_bytes, reserved).await?;
         let slot = self.slot().await?;
         let credit = self.spend_credit(&self.flow.credit, credit_cost(&frame)).await?;
-        let (frame, room) = self.prepare(frame, transfer).await?;
+        let (frame, room) = self.prepare(frame, 0, transfer).await?;
         let window = Arc::new(Semaphore::new(stream_bytes));
         let (ack, mut acked) = oneshot::channel();
         let stream = self.register(Waiter::Push { slot, credit: window.clone(), ack })?;
@@ -247,7 +281,7 @@ impl Shared {
         Ok(ack)
     }
 
-    /// Sends the body in Data frames of equal size, each within its credit and in turn with other streams.
+    /// Sends the body in Data frames, each within its credit and in turn with other streams.
     async fn send_body(
         &self,
         stream: u32,
@@ -261,7 +295,14 @@ impl Shared {
         while more || !buffer.is_empty() {
             while more && buffer.len() < size {
                 let _waiting = self.meter.enter(Stage::Read);
-                match body.next().await {
+                // A limit gets back what compression saves only once the frame is sent, so data that it has let pass must not
+                // wait for more. Padded frames stay full, because smaller ones would reveal more.
+                let may_send_partial = buffer.len() >= PARTIAL_FRAME_BYTES_MIN
+                    && transfer.compression == Compression::Plain
+                    && transfer.is_bandwidth_limited();
+                let next = if may_send_partial { body.next().now_or_never() } else { Some(body.next().await) };
+                let Some(next) = next else { break };
+                match next {
                     Some(chunk) => buffer.extend_from_slice(&chunk.map_err(Error::Body)?),
                     None => more = false,
                 }
@@ -270,12 +311,13 @@ impl Shared {
             if piece.is_empty() {
                 break;
             }
+            let body_bytes = piece.len();
             let frame = Frame { stream, message: Message::Data(piece) };
             let frame = frame.encode().expect("a chunk is smaller than the frame limit");
             let of_stream = self.spend_credit(window, credit_cost(&frame)).await?;
             let cost = if planted::has(Planted::CreditIgnored) { 0 } else { credit_cost(&frame) };
             let of_connection = self.spend_credit(&self.flow.credit, cost).await?;
-            let (frame, room) = self.prepare(frame, transfer).await?;
+            let (frame, room) = self.prepare(frame, body_bytes, transfer).await?;
             of_stream.forget();
             of_connection.forget();
             self.outbox.data(frame, room);

@@ -10,8 +10,12 @@ use crate::frame::read::{ReadAnswer, ReadRequest};
 use crate::frame::reconcile::{Answer, Question};
 use crate::frame::roles::RoleNews;
 use crate::frame::{FRAME_BYTES_MAX, Frame, Hello, Message, on_stream};
+use crate::{HeldAsk, RETAINED_MAX};
+use isthmus_link::{Reason, Why};
 use std::sync::atomic::Ordering;
+use storage_model::version::VersionId;
 use storage_model::wire::Fields;
+use storage_protocol::early::Held;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 impl Connection {
@@ -86,6 +90,34 @@ impl Connection {
     /// [`Error::PeerGone`].
     pub async fn exchange_roles(&self, news: Vec<RoleNews>) -> Result<Answer, Error> {
         Ok(self.exchange(Message::Roles(news)).await?.0)
+    }
+
+    /// Lists the chunks of segments that the peer holds for this site in its `bucket`. With `retain`, the peer first deletes those
+    /// of all other segments.
+    ///
+    /// # Errors
+    /// [`Error::PeerGone`], [`Error::TooLarge`].
+    pub async fn held_segments(
+        &self,
+        link: &str,
+        epoch: u64,
+        bucket: &str,
+        retain: Option<Vec<VersionId>>,
+    ) -> Result<Result<Held, Why>, Error> {
+        // Release 0.4.0 skips the frame, and would never answer.
+        if !self.takes_segments() {
+            return Ok(Err(crate::lacks_segments()));
+        }
+        if let Some(ids) = retain.as_ref().filter(|ids| ids.len() > RETAINED_MAX) {
+            return Err(Error::TooLarge { bytes: size_of_val(ids.as_slice()) });
+        }
+
+        let ask = HeldAsk { link: link.into(), epoch, bucket: bucket.into(), retain };
+        Ok(match self.exchange(Message::Held(Box::new(ask))).await?.0 {
+            Answer::Held(held) => held,
+            Answer::Unavailable(reason) => Err(Why::new(Reason::Unavailable, reason)),
+            _ => Err(Why::new(Reason::Other, "the peer did not answer with a list of chunks")),
+        })
     }
 
     /// Sends one question and waits for its answer; also returns the size of both frames in bytes.

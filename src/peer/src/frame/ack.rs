@@ -60,7 +60,7 @@ pub(super) fn to_fields(ack: &Ack) -> Fields {
 }
 
 /// Field 6 is the reason code and field 8 the cause code.
-fn put_why(f: &mut Fields, why: &Why) {
+pub(super) fn put_why(f: &mut Fields, why: &Why) {
     f.put(2, &why.message);
     if why.reason != Reason::Other {
         f.put(6, &why.reason.word());
@@ -70,7 +70,7 @@ fn put_why(f: &mut Fields, why: &Why) {
     }
 }
 
-fn need_why(f: &mut Fields) -> Result<Why, Error> {
+pub(super) fn need_why(f: &mut Fields) -> Result<Why, Error> {
     let word: Option<String> = f.take(6)?;
     let message: String = f.need(2)?;
     if let Some(cause) = f.take::<String>(8)?.as_deref().and_then(DestinationCause::parse) {

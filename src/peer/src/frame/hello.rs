@@ -12,6 +12,10 @@ pub const FEATURES_MAX: usize = 64;
 pub const PROTOCOL_VERSION: u32 = 1;
 /// Feature flag in Hello: the receiver's store supports chunked transfer of large versions.
 pub(crate) const PIECES: &str = "pieces";
+/// Feature flag in Hello: the receiver stores chunks of segments, and assembles versions from them.
+pub(crate) const SEGMENTS: &str = "segments";
+/// Feature flag in Hello: the receiver expands patches.
+pub(crate) const DELTAS: &str = "deltas";
 /// The features that every receiver announces. This release takes them for granted, but a sender on 0.4.0 uses none that is
 /// missing from the list.
 pub(crate) const FEATURES: &[&str] = &[

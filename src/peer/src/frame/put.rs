@@ -1,6 +1,6 @@
 //! The Put frame, which carries one version or one chunk of it. The object data is inline or follows in Data frames.
 use super::{Error, Parts, assemble, flag, kind, split_head};
-use crate::Portion;
+use crate::{Extension, Portion};
 use bytes::Bytes;
 use storage_model::version::Version;
 use storage_model::wire::{self, Fields};
@@ -31,6 +31,8 @@ pub struct Put {
     pub portion: Portion,
     /// The conditions of a forwarded write, which the receiver decides. They require its [`DECIDES`](super::DECIDES) feature.
     pub terms: Option<WritePreconditions>,
+    /// Segments and deltas, each of which requires a feature of the receiver.
+    pub extension: Option<Box<Extension>>,
     /// Unknown fields from a newer release.
     pub unknown: Fields,
 }
@@ -65,6 +67,9 @@ impl Put {
         f.put_some(5, &self.traceparent);
         if let Some(terms) = &self.terms {
             super::roles::put_json(&mut f, 9, terms);
+        }
+        if let Some(extension) = &self.extension {
+            f.put_fields(11, &extension.to_fields());
         }
         match self.portion {
             Portion::Whole => {}
@@ -104,6 +109,7 @@ impl Put {
             body,
             portion,
             terms: super::roles::take_json(&mut f, 9)?,
+            extension: f.take_fields(11)?.map(Extension::from_fields).transpose()?.map(Box::new),
             unknown: f,
         })
     }

@@ -6,14 +6,15 @@ use super::bucket::BucketState;
 use super::content::{Content, ContentFields, SPANS_MAX};
 use super::drill::DrillState;
 use super::{AtMost, Error};
-use isthmus_link::Filter;
 use isthmus_link::project::Projection;
 use isthmus_link::reconcile::{Beside, Core, Digest, Item, KeyRange, RangeQuestion};
+use isthmus_link::{Filter, Why};
 use minicbor::bytes::ByteVec;
 use std::collections::BTreeMap;
 use storage_model::version::{Origin, VersionId};
 use storage_model::wire::{self, Fields};
 use storage_protocol::coordination::RoleView;
+use storage_protocol::early::Held;
 
 /// The maximum number of key ranges in one request. Comparing a page never needs more.
 pub const RANGES_MAX: usize = 4096;
@@ -54,6 +55,8 @@ pub enum Answer {
     Drill(Box<DrillState>),
     /// The response to a Roles frame: the view on each prefix in the same order, or `None` where there is no deciding site.
     Roles(Vec<Option<RoleView>>),
+    /// The response to a Held frame.
+    Held(Result<Held, Why>),
 }
 
 /// Flags of a projection.
@@ -76,6 +79,7 @@ mod answer {
     pub const DRILL: u8 = 20;
     pub const CONTENTS: u8 = 30;
     pub const ROLES: u8 = 40;
+    pub const HELD: u8 = 50;
 }
 
 /// The number of the field that asks for a scan.
@@ -214,6 +218,10 @@ impl Answer {
                 super::roles::put_json(&mut f, 9, views);
                 answer::ROLES
             }
+            Answer::Held(held) => {
+                super::held::put_answer(&mut f, held);
+                answer::HELD
+            }
             Answer::Drill(state) => {
                 f.put_fields(7, &state.to_fields());
                 answer::DRILL
@@ -259,6 +267,7 @@ impl Answer {
                 Answer::Contents(contents.into_iter().map(Content::from_wire).collect::<Result<_, _>>()?)
             }
             answer::ROLES => Answer::Roles(super::roles::need_json(&mut f, 9)?),
+            answer::HELD => Answer::Held(super::held::need_answer(&mut f)?),
             answer::DRILL => {
                 let state = f.take_fields(7)?.ok_or(wire::Error::Missing(7))?;
                 Answer::Drill(Box::new(DrillState::from_fields(state)?))

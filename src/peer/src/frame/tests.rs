@@ -46,6 +46,7 @@ fn put(body: PutBody) -> Message {
         body,
         portion: Portion::Whole,
         terms: None,
+        extension: None,
         unknown: Fields::default(),
     }))
 }

@@ -16,6 +16,8 @@ const JOIN_BYTES: usize = 32 << 10;
 const WINDOW_BYTES_MIN: usize = 32 << 10;
 /// A window holds at least this many segments, so that the member is not idle while it waits for an acknowledgement.
 const SEGMENTS_PER_WINDOW: usize = 4;
+/// How many times as long a late segment is waited for on a full link.
+const FULL_LINK_PATIENCE: u32 = 3;
 
 #[derive(Default)]
 pub(super) struct Scheduler {
@@ -31,6 +33,8 @@ pub(super) struct Scheduler {
     members: BTreeMap<MemberId, Member>,
     /// How long a segment should take at most until it is acknowledged.
     pub target_delay: Duration,
+    /// Whether packets queue on the path, so that whatever is sent twice displaces other data.
+    pub is_link_full: bool,
     /// The moving average of the time until a segment is acknowledged.
     delay: Duration,
     pub delivered_bytes: u64,
@@ -173,7 +177,10 @@ impl Scheduler {
 
     /// Offers late segments to other members. Their own member takes nothing more until it has delivered them.
     pub fn resend_late(&mut self, now: Instant) {
-        let late_after = self.late_after();
+        // On a full link, a late member has usually lost packets in the queue, and TCP soon delivers all of its segments anyway.
+        // As long as new data keeps the other members busy, waiting for that costs no throughput.
+        let displaces_new_data = self.is_link_full && self.is_backlogged() && self.span_bytes < SPAN_BYTES_MAX / 2;
+        let late_after = self.late_after() * if displaces_new_data { FULL_LINK_PATIENCE } else { 1 };
         let mut late = Vec::new();
         for member in self.members.values_mut() {
             for sent in member.in_flight.iter_mut().take_while(|sent| now - sent.at > late_after) {

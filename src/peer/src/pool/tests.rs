@@ -115,6 +115,22 @@ fn a_sender_cannot_make_the_receiver_hold_more_than_the_span() {
 }
 
 #[test]
+fn a_late_segment_is_repeated_later_while_it_would_displace_new_data() {
+    for (is_link_full, written_bytes, late_delays, is_repeated) in
+        [(false, 100_000, 3, true), (true, 100, 3, true), (true, 100_000, 3, false), (true, 100_000, 7, true)]
+    {
+        let (mut scheduler, began) = (Scheduler::new(FIRST_TARGET_DELAY), Instant::now());
+        scheduler.is_link_full = is_link_full;
+        (0..2).for_each(|id| scheduler.add_member(id));
+        scheduler.write(&vec![0; written_bytes]);
+        let first = scheduler.take(0, began);
+        let now = began + FIRST_TARGET_DELAY * late_delays;
+        scheduler.resend_late(now);
+        assert_eq!(scheduler.take(1, now) == first, is_repeated);
+    }
+}
+
+#[test]
 fn twenty_busy_pools_share_the_budget_and_return_it() {
     let budget = Budget::new(1024);
     let mut shares: Vec<_> = (0..20).map(|_| Share::of(budget.clone())).collect();

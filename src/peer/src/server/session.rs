@@ -12,11 +12,12 @@ use crate::connection::{
 };
 use crate::frame::read::{ReadAnswer, ReadRequest};
 use crate::frame::reconcile::Answer;
-use crate::frame::{Frame, Hello, Message, PADDING, Put, PutBody, Windows, compress, old_release};
+use crate::frame::{Compression, Frame, Hello, Message, PADDING, Put, PutBody, Windows, old_release};
+use crate::governor::Governor;
 use crate::instances::{Presence, STILL_CONNECTED};
 use crate::ordered::{Slot, take_slot};
 use crate::pool::Pool;
-use crate::{Ack, Incoming, KnownPeer};
+use crate::{Ack, Incoming, KnownPeer, Receiver};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use isthmus_link::planted::{self, Planted};
@@ -71,6 +72,7 @@ pub(super) struct Session {
     /// The certificates that the peer has presented.
     chain: Vec<CertificateDer<'static>>,
     outbox: Outbox,
+    governor: Governor,
     /// The pool that carries this session, if it is not on a single connection.
     pub(super) pool: Option<Pool>,
     windows: Windows,
@@ -142,6 +144,7 @@ impl Session {
             uri,
             chain,
             outbox,
+            governor: Governor::default(),
             streams: Mutex::default(),
             fewer: Notify::new(),
             lifetime,
@@ -306,6 +309,11 @@ impl Session {
             Message::Roles(news) => self.clone().on_question(stream, false, move |session| async move {
                 session.server.receiver.roles(&session.known.site, &session.known.peer, news).await
             }),
+            Message::Held(ask) => self.clone().on_question(stream, false, move |session| async move {
+                Answer::Held(
+                    session.server.receiver.held_segments(&session.known.site, &session.known.peer, *ask).await,
+                )
+            }),
             Message::Unknown(_) => {
                 self.server.counters.refuse(Refusal::UnknownFrame);
                 Ok(())
@@ -383,11 +391,15 @@ impl Session {
                 let _queued = self.resync_reads.acquire_many(read.returns.into()).await.ok()?;
                 let _turn = self.reads.acquire().await.ok()?;
                 let found = self.server.receiver.lend(&self.known.peer, read).await;
-                let may_compress = is_plaintext(&found) && self.pool.as_ref().is_some_and(Pool::is_network_limited);
+                let compression = match &found {
+                    ReadAnswer::Version { version, .. } => Compression::of(version, false),
+                    _ => Compression::Never,
+                };
                 let fits = Frame { stream, message: Message::Found(found) }.encode();
                 let too_large = || Frame { stream, message: Message::Found(ReadAnswer::Unavailable(TOO_LARGE.into())) };
                 let frame = fits.or_else(|_| too_large().encode()).ok()?;
-                let frame = may_compress.then(|| compress(&frame)).flatten().unwrap_or(frame);
+                let is_limited = || self.pool.as_ref().map_or_else(|| self.outbox.is_full(), Pool::is_network_limited);
+                let frame = self.governor.compress(frame, compression, is_limited);
                 let room = self.outbox.room(&frame).await.ok()?;
                 self.outbox.data(frame, room);
                 Some(())
@@ -402,12 +414,21 @@ impl Session {
         self.charge(cost)?;
         let slot = take_slot(&mut put.unknown).map_err(|_| Ended::Protocol("invalid slot in a Put frame"))?;
         let is_streamed = matches!(put.body, PutBody::Streamed);
+        let checked = check_extension(&put, &*self.server.receiver);
+        let patch_bytes = put.extension.as_ref().and_then(|it| Some(it.delta.as_ref()?.patch_bytes));
         // The body is taken out of the frame, so that its bytes are freed once the store has erasure-coded them.
         let (sender, body) = match std::mem::replace(&mut put.body, PutBody::None) {
             PutBody::Streamed => {
                 let window = Arc::new(Window::new(self.windows.stream_bytes));
                 let (tell, pieces) = mpsc::unbounded_channel();
-                let body = ArrivingBody { session: self.clone(), stream, window: window.clone(), pieces, over: false };
+                let body = ArrivingBody {
+                    session: self.clone(),
+                    stream,
+                    window: window.clone(),
+                    pieces,
+                    patch_bytes_left: patch_bytes,
+                    over: false,
+                };
                 (Some((tell, window)), Some(body.boxed()))
             }
             PutBody::Inline(bytes) => (None, Some(futures::stream::once(async move { Ok(bytes) }).boxed())),
@@ -426,6 +447,11 @@ impl Session {
             let why = Why::new(Reason::Unavailable, "the connection is closing");
             drop(body);
             self.send_ack(stream, Ack::Retry { after_ms: RETRY_AFTER_GOODBYE_MS, why }, cost);
+            return Ok(());
+        }
+        if let Err(ack) = checked {
+            drop(body);
+            self.send_ack(stream, ack, cost);
             return Ok(());
         }
         self.server.counters.versions.fetch_add(1, Ordering::Relaxed);
@@ -461,6 +487,7 @@ impl Session {
             portion: put.portion,
             traceparent: put.traceparent,
             relayed: put.relayed,
+            extension: put.extension,
         };
         let ack = match (put.terms, slot) {
             (Some(terms), _) => self.server.receiver.decide(incoming, terms).await,
@@ -533,10 +560,19 @@ impl Session {
     }
 }
 
-/// Whether the response holds data of an object that is not encrypted.
-fn is_plaintext(found: &ReadAnswer) -> bool {
-    let ReadAnswer::Version { version, .. } = found else { return false };
-    version.birth.as_ref().is_some_and(|birth| birth.encryption.is_none())
+/// Checks that the receiver takes what the extension of a Put needs, and that the extension is consistent. The error is the answer.
+fn check_extension(put: &Put, receiver: &dyn Receiver) -> Result<(), Ack> {
+    let Some(extension) = &put.extension else { return Ok(()) };
+    if let Some(ack) = extension.unsupported(receiver.takes_segments(), receiver.takes_deltas()) {
+        return Err(ack);
+    }
+
+    let refused = |reason: &str| Ack::Refused(Why::new(Reason::Rejected, reason));
+    if put.terms.is_some() {
+        return Err(refused("a conditional write can have neither segments nor a patch"));
+    }
+    let size_bytes = put.version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
+    extension.check(put.portion, &put.body, size_bytes).map_err(refused)
 }
 
 /// The body of a streamed version. Reading it gives credit back.
@@ -545,6 +581,8 @@ struct ArrivingBody {
     stream: u32,
     window: Arc<Window>,
     pieces: mpsc::UnboundedReceiver<Piece>,
+    /// If the body is a patch, how much of it has yet to arrive.
+    patch_bytes_left: Option<u64>,
     over: bool,
 }
 
@@ -563,7 +601,15 @@ impl Stream for ArrivingBody {
                     self.session.outbox.control(&Frame { stream: self.stream, message });
                 }
                 self.session.return_credit(cost);
-                return Poll::Ready(Some(Ok(bytes)));
+                let arrived_bytes = bytes.len() as u64;
+                if self.patch_bytes_left.is_none_or(|left| arrived_bytes <= left) {
+                    self.patch_bytes_left = self.patch_bytes_left.map(|left| left - arrived_bytes);
+                    return Poll::Ready(Some(Ok(bytes)));
+                }
+                cut("the patch is longer than its declared size")
+            }
+            Some(Piece::End) if self.patch_bytes_left.is_some_and(|left| left > 0) => {
+                cut("the patch is shorter than its declared size")
             }
             Some(Piece::End) => None,
             Some(Piece::Aborted) => cut("the sender aborted the transfer"),

@@ -14,7 +14,7 @@ use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::identity::Identity;
-use storage_model::version::{Encryption, EncryptionMethod};
+use storage_model::version::Encryption;
 use tokio::time::{Instant, sleep, timeout};
 
 const MIB: usize = 1 << 20;
@@ -27,11 +27,10 @@ async fn start(replicators: usize) -> (Rig, Arc<Network>, Connection) {
     (rig, network, connection)
 }
 
-/// Returns an object that is marked as encrypted, and therefore crosses the network at its full size.
+/// Returns an object that is marked as encrypted with SSE-C, and therefore crosses the network at its full size.
 fn encrypted(size: usize) -> Outgoing {
     let mut outgoing = object("key", size);
-    outgoing.version.birth.as_mut().unwrap().encryption =
-        Some(Encryption { method: EncryptionMethod::Store, unknown: Default::default() });
+    outgoing.version.birth.as_mut().unwrap().encryption = Some(Encryption::by_customer(Vec::new()));
     outgoing
 }
 

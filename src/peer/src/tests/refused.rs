@@ -89,6 +89,7 @@ fn put_of(size: usize, body: PutBody) -> Message {
         body,
         portion,
         terms: None,
+        extension: None,
         unknown,
     }))
 }

@@ -2,7 +2,7 @@
 use crate::KnownPeer;
 use crate::client::{Connection, Dial, Error, PeerClient, Target};
 use crate::server::{Counters, Server, Settings};
-use crate::{Ack, Incoming, Outgoing, Receiver};
+use crate::{Ack, HeldAsk, Incoming, Outgoing, Receiver};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -15,6 +15,7 @@ use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_core::identity::{Identity, IdentityFiles};
 use storage_model::version::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
+use storage_protocol::early::Held;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -39,21 +40,36 @@ pub struct Rig {
     pub identity: Arc<Identity>,
     /// Whether the listener's site has found that `fra` runs a release that is too old.
     pub is_peer_old: Arc<AtomicBool>,
+    /// Whether the listener announces segments and deltas to new connections.
+    pub takes_extensions: Arc<AtomicBool>,
     pub stop: CancellationToken,
     pub tasks: TaskTracker,
     pub client_tasks: TaskTracker,
 }
 
-struct Script<F>(F, Arc<AtomicBool>);
+struct Script<F> {
+    receive: F,
+    is_peer_old: Arc<AtomicBool>,
+    takes_extensions: Arc<AtomicBool>,
+}
 
 #[async_trait::async_trait]
 impl<F: Fn(Incoming) -> BoxFuture<'static, Ack> + Send + Sync + 'static> Receiver for Script<F> {
     async fn receive(&self, incoming: Incoming) -> Ack {
         assert_eq!((incoming.site.as_str(), incoming.peer.as_str()), ("fra", "frankfurt"));
-        (self.0)(incoming).await
+        (self.receive)(incoming).await
     }
     fn has_old_release(&self, peer: &str) -> bool {
-        peer == "frankfurt" && self.1.load(Ordering::Relaxed)
+        peer == "frankfurt" && self.is_peer_old.load(Ordering::Relaxed)
+    }
+    fn takes_segments(&self) -> bool {
+        self.takes_extensions.load(Ordering::Relaxed)
+    }
+    fn takes_deltas(&self) -> bool {
+        self.takes_extensions.load(Ordering::Relaxed)
+    }
+    async fn held_segments(&self, _: &str, _: &str, ask: HeldAsk) -> Result<Held, Why> {
+        Ok(ask.retain.into_iter().flatten().map(|id| (id, vec![0, 2])).collect())
     }
     async fn highest_epoch(&self, site: &str, link: &str) -> u64 {
         if (site, link) == ("fra", "rule/bucket") { EPOCH } else { 0 }
@@ -90,11 +106,16 @@ impl Rig {
         let identity = Arc::new(identity);
         let counters = Arc::new(Counters::default());
         let is_peer_old = Arc::new(AtomicBool::new(false));
+        let takes_extensions = Arc::new(AtomicBool::new(false));
         let server = Server {
             site: "ams".into(),
             identity: identity.clone(),
             resolver: Arc::new(resolve),
-            receiver: Arc::new(Script(receive, is_peer_old.clone())),
+            receiver: Arc::new(Script {
+                receive,
+                is_peer_old: is_peer_old.clone(),
+                takes_extensions: takes_extensions.clone(),
+            }),
             clock: Arc::new(SystemClock),
             settings,
             counters: counters.clone(),
@@ -110,6 +131,7 @@ impl Rig {
             counters,
             identity,
             is_peer_old,
+            takes_extensions,
             stop,
             tasks,
             client_tasks: TaskTracker::new(),
@@ -238,5 +260,7 @@ pub fn outgoing(key: &str, bytes: Bytes) -> Outgoing {
         portion: Default::default(),
         traceparent: None,
         relayed: false,
+        extension: None,
+        on_sent: None,
     }
 }

@@ -143,6 +143,8 @@ impl Sender {
             portion: Portion::Whole,
             traceparent: None,
             relayed: false,
+            extension: None,
+            on_sent: None,
         };
         let patience = {
             let mut rng = locked(&self.rng);

@@ -50,15 +50,19 @@ struct Contents {
     wrong: u64,
 }
 
-/// The bytes of a version: its id again and again, each time followed by its position, so that no two pieces of any
-/// versions are equal.
+/// The bytes of a version: hashes of its id and their position, so that no two pieces of any versions are equal, and all of them
+/// cross the network at their full size.
 pub fn bytes_of(id: VersionId, size: u64) -> Bytes {
     let size = usize::try_from(size).expect("a size in memory");
-    let mut bytes = Vec::with_capacity(size + 24);
+    let mut bytes = Vec::with_capacity(size + 8);
+    let mut state =
+        id.as_bytes().iter().fold(0u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3));
     while bytes.len() < size {
-        let place = bytes.len() as u64;
-        bytes.extend_from_slice(id.as_bytes());
-        bytes.extend_from_slice(&place.to_be_bytes());
+        // SplitMix64.
+        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        bytes.extend_from_slice(&(mixed ^ (mixed >> 31)).to_le_bytes());
     }
     bytes.truncate(size);
     bytes.into()

@@ -113,6 +113,8 @@ impl Coordination {
             portion: Portion::Whole,
             traceparent: traceparent.clone(),
             relayed: false,
+            extension: None,
+            on_sent: None,
         };
         // The deciding site may have the data of a copy. Otherwise the write is proposed again, which is idempotent.
         let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());

@@ -1,7 +1,9 @@
 //! Enforces the limits that links share: bandwidth per rule, per peer and per site, and the site's number of versions
 //! in flight. A body is charged in small chunks as it is read, so a large object does not block other transfers for
-//! long. `outbound/links.rs` sets the limits from the resources.
+//! long, and what compression saves is refunded, so that the limits count the bytes on the wire. `outbound/links.rs` sets the limits from the resources.
 use super::copy_order::CopyOrder;
+use super::delta::Deltas;
+use super::early::Early;
 use super::open_reads::OpenReads;
 use super::order::LinkOrder;
 use crate::outbound::namesakes::NamesakeCheck;
@@ -10,6 +12,7 @@ use crate::sharing::members::clearance::Clearance;
 use futures::StreamExt;
 use isthmus_link::token_bucket::{Class, TokenBucket};
 use isthmus_peer::client::meter::Waiting;
+use isthmus_peer::{Accounting, OnSent};
 use isthmus_report::transport::TransportLimit;
 use isthmus_rule::Resources;
 use parking_lot::Mutex;
@@ -48,6 +51,10 @@ impl Limit {
         self.reached_at.lock().is_some_and(|at| at.elapsed() < 2 * RECHECK_AFTER)
     }
 
+    fn now_micros(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX)
+    }
+
     /// Waits until this many bytes may be sent. If the future is dropped while waiting, nothing was charged.
     async fn take(&self, bytes: u64, class: Class) {
         // On a busy runtime, a queue forms at the lane even if nobody sleeps in it.
@@ -57,7 +64,7 @@ impl Limit {
         let _waits = (class == Class::Interactive).then(|| Waiting::new(&self.interactive));
         let _turn = self.lanes[usize::from(class == Class::Bulk)].lock().await;
         loop {
-            let now = u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX);
+            let now = self.now_micros();
             let is_wanted = self.interactive.load(Ordering::Relaxed) > 0;
             let Err(at) = self.bucket.lock().take(now, bytes, class, is_wanted) else { return };
             *self.reached_at.lock() = Some(Instant::now());
@@ -118,6 +125,7 @@ pub struct SiteLimits {
     peers: Mutex<BTreeMap<String, Arc<Limit>>>,
     site: Arc<Limit>,
     flights: Arc<Flights>,
+    deltas: Deltas,
 }
 
 /// Index of the limit on versions in flight among [`LIMITS`].
@@ -135,6 +143,10 @@ pub struct LinkLimits {
     pub(super) open_reads: Arc<OpenReads>,
     pub(crate) copies: Arc<CopyOrder>,
     pub(crate) order: Arc<LinkOrder>,
+    pub deltas: Deltas,
+    pub early: Early,
+    /// The bytes of object data that the link has sent, after compression and deltas.
+    pub wire_bytes: Arc<AtomicU64>,
     /// Holds versions back until the peer has the settings of their bucket.
     pub(crate) clearance: Option<Arc<Clearance>>,
     /// Holds versions back until the peer enforces the restrictions of their bucket.
@@ -145,6 +157,27 @@ pub struct LinkLimits {
     advance_turn: Arc<tokio::sync::Mutex<()>>,
     /// One version of the link waits for a transfer slot at a time, so that its backlog does not delay other links.
     transfer_turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// Settles a link's frames with its bandwidth limits.
+struct Account {
+    limits: [Arc<Limit>; 3],
+    wire_bytes: Arc<AtomicU64>,
+}
+
+impl Accounting for Account {
+    fn sent(&self, plain_bytes: u64, wire_bytes: u64) {
+        self.wire_bytes.fetch_add(wire_bytes, Ordering::Relaxed);
+        if wire_bytes != plain_bytes {
+            for limit in &self.limits {
+                limit.bucket.lock().settle(limit.now_micros(), plain_bytes, wire_bytes);
+            }
+        }
+    }
+
+    fn is_limited(&self) -> bool {
+        self.limits.iter().any(|limit| limit.is_reached())
+    }
 }
 
 impl SiteLimits {
@@ -194,6 +227,9 @@ impl SiteLimits {
             open_reads: Arc::default(),
             copies: Arc::default(),
             order: Arc::default(),
+            deltas: self.deltas.for_link(),
+            early: Early::default(),
+            wire_bytes: Arc::default(),
             clearance: None,
             courier: None,
             namesakes: None,
@@ -245,6 +281,18 @@ impl LinkLimits {
             (free_transfers == 0, TransportLimit::Transfers),
         ];
         limits.into_iter().find_map(|(is_reached, limit)| is_reached.then_some(limit))
+    }
+
+    /// Whether a bandwidth limit delays the link now.
+    pub fn is_bandwidth_limited(&self) -> bool {
+        [&self.rule.limit, &self.peer, &self.site].iter().any(|limit| limit.is_reached())
+    }
+
+    /// Returns the value for [`Outgoing::on_sent`](isthmus_peer::Outgoing::on_sent). It refunds what compression saves, so the body
+    /// must be charged with [`LinkLimits::pace`] or [`LinkLimits::pass`].
+    pub fn on_sent(&self) -> Option<OnSent> {
+        let limits = [&self.rule.limit, &self.peer, &self.site].map(Arc::clone);
+        Some(Arc::new(Account { limits, wire_bytes: self.wire_bytes.clone() }))
     }
 
     fn add_waited(&self, limit: usize, time: Duration) {
@@ -340,6 +388,24 @@ mod tests {
         };
         let times = futures::future::join_all((0..8).map(released_after)).await;
         assert!(times.windows(2).all(|pair| pair[1] >= pair[0] + Duration::from_millis(200)), "{times:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_limit_counts_the_bytes_on_the_wire() {
+        for (rate, body_bytes) in [(64 << 10, 1 << 20), (2 << 20, 1 << 20), (2 << 20, 8 << 10)] {
+            let (limits, began) = (two_rules().0, Instant::now());
+            limits.peer.bucket.lock().set(Some(rate));
+            let account = limits.on_sent().unwrap();
+            let wire_bytes = || limits.wire_bytes.load(Ordering::Relaxed);
+            while began.elapsed() < Duration::from_mins(2) {
+                limits.pass(body_bytes).await;
+                account.sent(body_bytes, body_bytes / 8);
+                let allowed_bytes = began.elapsed().as_secs_f64() * rate as f64 + SLICE_BYTES as f64;
+                assert!(wire_bytes() as f64 <= allowed_bytes, "{} bytes in {:?}", wire_bytes(), began.elapsed());
+            }
+            assert!(wire_bytes() > rate * 100, "{} bytes in two minutes at {rate} B/s", wire_bytes());
+            assert!(account.is_limited() && limits.is_bandwidth_limited());
+        }
     }
 
     #[tokio::test(start_paused = true)]
