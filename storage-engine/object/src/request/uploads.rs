@@ -136,7 +136,7 @@ impl Uploads {
             ChunkPlace::Part { key, upload, number, range } => (key, part_key(&upload, number), range),
         };
 
-        // The drives decide whether the part still has this data, because the registry can miss a write whose outcome was unknown.
+        // The registry misses a replacement whose outcome was unknown, so the drives say which data the part has.
         let sets = self.system.sets.clone();
         let part = sets.read_latest(BucketId::SYSTEM, &document).await?;
         let Some(part) = part.filter(|part| matches!(&part.blobs[..], [blob] if segment_id(blob) == id)) else {
