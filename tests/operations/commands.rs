@@ -4,6 +4,7 @@ use crate::harness::fleet::Fleet;
 use crate::harness::{self, Site};
 use crate::wait::until;
 use bytes::Bytes;
+use isthmus_support::words;
 use std::time::Duration;
 
 /// Longer than anything here takes on a busy machine.
@@ -54,6 +55,42 @@ async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
     fleet.drained(TIMEOUT).await;
     ended(&fra.cli(&["rule", "backlog"]).await, 0);
     ended(&fra.cli(&["rule", "lag"]).await, 0);
+    fleet.no_alarm();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn the_lag_and_the_metrics_show_the_bytes_written_beside_the_bytes_sent() {
+    const SIZE: u64 = 4 << 20;
+    let fleet = Fleet::start(&["fra", "ams"], 4).await;
+    let fra = &fleet.sites[0];
+    fleet.drained(TIMEOUT).await;
+
+    // Compression pays under a limit, however fast the network is.
+    let unlimited = fra.status().await.expect("the site runs").links[0].rule_generation;
+    fra.edit("rules/rule.yaml", "  mode: ActiveActive", "  mode: ActiveActive\n  bandwidthLimit: 1Mi");
+    fra.until_status("the limit applies", |report| report.links.iter().any(|l| l.rule_generation > unlimited)).await;
+    fleet.drained(TIMEOUT).await;
+
+    let log = "INFO wrote a row\n".bytes().cycle().take(SIZE as usize).collect::<Vec<u8>>();
+    fra.s3().put("app.log", Bytes::from(log)).await.expect("an acked put");
+    fleet.drained(TIMEOUT).await;
+
+    let lag = json(fra, &["rule", "lag"]).await;
+    let sent = lag[0]["traffic"]["wire_bytes"].as_u64().expect("a link to a site counts what it sends");
+    assert_eq!(lag[0]["traffic"]["bytes"], SIZE, "{lag}");
+    assert!(sent > 0 && sent < SIZE / 2, "{lag}");
+
+    let table = ended(&fra.cli(&["rule", "lag"]).await, 0);
+    let row = table.lines().find(|line| line.starts_with("orders")).expect("the link has a row");
+    let cells: Vec<&str> = row.split_whitespace().collect();
+    assert_eq!(cells[cells.len() - 3..cells.len() - 1].join(" "), format!("4.0MiB {}", words::bytes(sent)), "{table}");
+
+    let metrics = fra.page("/metrics").await;
+    for (name, value) in [("isthmus_link_bytes_total{", SIZE), ("isthmus_link_wire_bytes_total{", sent)] {
+        let series = metrics.lines().find(|line| line.starts_with(name)).expect(name);
+        assert!(series.ends_with(&format!(" {value}")), "{series}");
+    }
     fleet.no_alarm();
 }
 

@@ -41,6 +41,9 @@ pub(super) enum RuleCommand {
     /// Resume a suspended rule.
     Resume(Links),
     /// Show the replication lag of each link, worst first.
+    #[command(after_help = "WRITTEN is the object data that the link has delivered, and SENT is what it sent after \
+                            compression and deltas. Both start from zero whenever the link starts. SENT is not counted \
+                            for imports and external S3 targets.")]
     Lag(WatchedArgs),
     /// Show what is waiting to replicate, including failed versions.
     Backlog(backlog::Args),

@@ -15,7 +15,12 @@ pub struct Traffic {
     pub since: u64,
     /// The number of versions that the peer has acknowledged.
     pub versions: u64,
+    /// The size of the object data in those versions, as clients wrote it.
     pub bytes: u64,
+    /// The object data that the link has sent, after compression and deltas and without protocol headers. It includes
+    /// repeated attempts and uploads that are still open. Absent for imports and external S3 targets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wire_bytes: Option<u64>,
     /// The number of failed attempts to send a version. Those that a lost connection ended are not counted.
     pub failures: u64,
     pub failures_last_minute: u64,
@@ -68,6 +73,11 @@ impl TrafficMeter {
         self.traffic.bytes += bytes;
     }
 
+    /// Counts object data that was sent to a peer site. The total is unknown until the first call.
+    pub fn sent(&mut self, wire_bytes: u64) {
+        *self.traffic.wire_bytes.get_or_insert(0) += wire_bytes;
+    }
+
     pub fn failed(&mut self, now_millis: u64) {
         self.traffic.failures += 1;
         match self.failures.back_mut() {
@@ -107,6 +117,18 @@ impl TrafficMeter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_bytes_sent_are_unknown_unless_the_link_counts_them() {
+        let mut meter = TrafficMeter::default();
+        meter.acked(4_000);
+        assert_eq!(meter.measured(1_000, 0, None).wire_bytes, None);
+
+        meter.sent(300);
+        meter.sent(200);
+        let traffic = meter.measured(1_001, 0, None);
+        assert_eq!((traffic.bytes, traffic.wire_bytes), (4_000, Some(500)));
+    }
 
     #[test]
     fn averages_are_weighted_by_time_and_failures_leave_their_windows() {

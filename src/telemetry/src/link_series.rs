@@ -32,6 +32,8 @@ pub(super) struct Member {
     pub existing_versions: Option<u64>,
     /// For a link that reads an external bucket, the time since which changes may be undetected.
     pub unscanned_since: Option<u64>,
+    /// Whether the link counts the bytes that it sends, which imports and links to external targets do not.
+    pub counts_wire_bytes: bool,
 }
 
 impl Member {
@@ -48,6 +50,7 @@ impl Member {
             rpo_seconds: link.rpo_seconds,
             retry_versions: link.is_pushed_here().then_some(link.retry_versions),
             existing_versions: link.existing_versions,
+            counts_wire_bytes: link.traffic.is_some_and(|traffic| traffic.wire_bytes.is_some()),
             ..Member::default()
         }
     }
@@ -182,6 +185,13 @@ impl Scrape {
         let mut series = describe(to, "link_bytes", MetricType::Counter)?;
         for (row, counters) in rows() {
             series.encode_family(&*row.labels)?.encode_counter::<NoLabelSet, _, u64>(&counters.bytes, None)?;
+        }
+        let mut series = describe(to, "link_wire_bytes", MetricType::Counter)?;
+        for (row, Counters { wire_bytes, .. }) in rows() {
+            let is_known = wire_bytes > 0 || row.members.iter().any(|link| link.counts_wire_bytes);
+            if is_known {
+                series.encode_family(&*row.labels)?.encode_counter::<NoLabelSet, _, u64>(&wire_bytes, None)?;
+            }
         }
         let mut series = describe(to, "link_differences", MetricType::Counter)?;
         for (row, counters) in rows() {

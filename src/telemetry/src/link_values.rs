@@ -91,6 +91,7 @@ pub(super) struct Gauges {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counters {
     pub bytes: u64,
+    pub wire_bytes: u64,
     pub differences: u64,
     pub throttled_seconds: [f64; LIMITS.len()],
 }

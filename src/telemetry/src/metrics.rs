@@ -141,6 +141,13 @@ impl Metrics {
         });
     }
 
+    /// Counts object data that was sent to a peer site. A measurement without any does not make the link active.
+    pub fn sent(&self, link: &LinkLabels, wire_bytes: u64) {
+        if wire_bytes > 0 {
+            self.records.count(link, |counters, _| counters.wire_bytes += wire_bytes);
+        }
+    }
+
     /// Counts the seconds that versions waited at each of [`LIMITS`]. A measurement without any does not make the link
     /// active.
     pub fn throttled(&self, link: &LinkLabels, seconds: [f64; LIMITS.len()]) {
@@ -292,6 +299,28 @@ fn family(to: &mut Registry, name: &str, metric: impl Metric) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use isthmus_report::traffic::Traffic;
+
+    #[test]
+    fn only_a_link_to_a_site_has_a_series_of_the_bytes_sent() {
+        let metrics = Metrics::of("fra");
+        let start = |peer: &str, wire_bytes| {
+            let labels = LinkLabels { rule: "logs".into(), bucket: "logs".into(), peer: peer.into() };
+            metrics.start_link(&labels);
+            LinkReport { traffic: Some(Traffic { wire_bytes, ..Traffic::default() }), ..LinkReport::starting(labels) }
+        };
+        let links = vec![start("busy", Some(0)), start("idle", Some(0)), start("external", None)];
+        metrics.sent(&links[0].labels(), 300);
+        metrics.sent(&links[0].labels(), 200);
+
+        let shown = metrics.encode(&SiteReport { links, ..SiteReport::default() });
+        let value = |peer: &str| {
+            let series =
+                format!(r#"isthmus_link_wire_bytes_total{{site="fra",rule="logs",bucket="logs",peer="{peer}"}} "#);
+            shown.lines().find_map(|line| line.strip_prefix(series.as_str()))
+        };
+        assert_eq!(["busy", "idle", "external"].map(value), [Some("500"), Some("0"), None], "{shown}");
+    }
 
     #[test]
     fn a_bucket_that_is_gone_leaves_no_series() {

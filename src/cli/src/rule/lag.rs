@@ -1,11 +1,14 @@
 //! `isthmus rule lag`: shows the replication lag of each link, worst first, and compares it with the rule's recovery point
-//! objective.
+//! objective. It also shows the bytes written beside the bytes sent.
 use crate::RequestArgs;
 use crate::shared::client::measured_status;
 use crate::shared::{long_list, output};
 use isthmus_report::LinkReport;
 use isthmus_report::state::State;
 use isthmus_support::exit;
+
+const COLUMNS: [&str; 11] =
+    ["RULE", "BUCKET", "PEER", "STATE", "LAG", "OBJECTIVE", "OLDEST", "BACKLOG", "WRITTEN", "SENT", "IN THE LAST"];
 
 /// Prints the lags. Exit code: 0 if every link is within its objective, 1 if one is not, 2 if a lag is unknown.
 pub async fn run(request: &RequestArgs) -> u8 {
@@ -14,9 +17,8 @@ pub async fn run(request: &RequestArgs) -> u8 {
     links.sort_by(|a, b| b.by_lag(a));
     let (headline, code) = verdict(&links);
     output::data_or(request.output, &links, || {
-        let head = ["RULE", "BUCKET", "PEER", "STATE", "LAG", "OBJECTIVE", "OLDEST", "BACKLOG"];
         say!("{}\n", crate::shared::target::hinted(&headline));
-        say_all!(long_list::table(request.output, &head, &links, |a, b| b.is_late().cmp(&a.is_late()), row) + "\n");
+        say_all!(long_list::table(request.output, &COLUMNS, &links, |a, b| b.is_late().cmp(&a.is_late()), row) + "\n");
     });
     code
 }
@@ -53,6 +55,7 @@ pub fn verdict(links: &[LinkReport]) -> (String, u8) {
 
 fn row(link: &LinkReport) -> Vec<String> {
     let origin = if link.rpo_seconds.is_some() { "" } else { " (default)" };
+    let [written, sent, period] = traffic(link).map(|cell| cell.unwrap_or_else(|| "-".into()));
     vec![
         link.rule.clone(),
         link.bucket.clone(),
@@ -62,16 +65,36 @@ fn row(link: &LinkReport) -> Vec<String> {
         format!("{}{origin}", output::seconds(link.objective_seconds())),
         link.oldest_pending.map_or("-".into(), output::utc),
         output::backlog(link),
+        written,
+        sent,
+        period,
     ]
+}
+
+/// Returns the bytes written, the bytes sent, and the time for which this process has run the link and counted them.
+fn traffic(link: &LinkReport) -> [Option<String>; 3] {
+    let Some(traffic) = link.traffic else { return [None, None, None] };
+    let seconds = link.measured_at.saturating_sub(traffic.since) as f64 / 1000.0;
+    [Some(output::bytes(traffic.bytes)), traffic.wire_bytes.map(output::bytes), Some(output::seconds(seconds))]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use isthmus_report::ConditionReport;
+    use isthmus_report::traffic::Traffic;
 
     fn link(lag_seconds: Option<f64>, rpo_seconds: Option<f64>) -> LinkReport {
         LinkReport { rule: "r".into(), peer: "p".into(), lag_seconds, rpo_seconds, ..LinkReport::default() }
+    }
+
+    #[test]
+    fn a_row_shows_the_bytes_written_and_sent_only_where_they_are_counted() {
+        let cells = |traffic| row(&LinkReport { measured_at: 91_000, traffic, ..link(Some(0.0), None) }).split_off(8);
+        let external = Traffic { since: 1_000, bytes: 8 << 20, ..Traffic::default() };
+        assert_eq!(cells(Some(Traffic { wire_bytes: Some(1 << 20), ..external })), ["8.0MiB", "1.0MiB", "1m30s"]);
+        assert_eq!(cells(Some(external)), ["8.0MiB", "-", "1m30s"]);
+        assert_eq!(cells(None), ["-", "-", "-"]);
     }
 
     #[test]

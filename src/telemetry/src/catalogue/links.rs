@@ -43,7 +43,12 @@ pub(super) const LINKS: Section = Section {
         Counter link_throttled_seconds [limit]:
             "Time that versions waited for the bandwidth limit of the `rule`, `peer` or `site`, or for the limit on \
              concurrent `transfers`, summed over versions";
-        Counter link_bytes: "Bytes of versions acknowledged by the peer";
+        Counter link_bytes:
+            "Bytes written: the object data of the versions that the peer has acknowledged, before compression and \
+             deltas";
+        Counter link_wire_bytes:
+            "Bytes sent: object data after compression and deltas, without protocol headers. It includes repeated \
+             attempts and uploads that are still open. Absent for imports and external S3 targets";
     },
 };
 

@@ -120,6 +120,13 @@ fn throughput_panels() -> Vec<Panel> {
         Panel::lines("What is the replication throughput?", Unit::BytesPerSecond, "guides/replication-rules.md")
             .advice("A flat line indicates a bandwidth limit or a saturated network. The next panels name the limit.")
             .asks("{{site}} to {{peer}}", link_rate("bytes", "site, peer")),
+        Panel::lines("How many bytes are written, and how many are sent?", Unit::BytesPerSecond, "metrics.md")
+            .advice(
+                "Compression and deltas save the difference. More is sent than written while a large upload is open, \
+                 or if attempts fail. Imports and external S3 targets show only what is written.",
+            )
+            .asks_worst("{{site}}: {{rule}} to {{peer}}, written", link_rate("bytes", LINK))
+            .asks_worst("{{site}}: {{rule}} to {{peer}}, sent", link_rate("wire_bytes", LINK)),
         Panel::lines("How many versions are in the backlog?", Unit::Versions, "IsthmusBacklogGrows")
             .advice(
                 "A backlog that never drains consists of parked versions or held deletes. Run `isthmus rule backlog`.",

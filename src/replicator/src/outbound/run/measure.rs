@@ -10,7 +10,9 @@ use isthmus_link::planted::{self, Planted};
 use isthmus_report::lateness::Lateness;
 use isthmus_report::traffic::TrafficMeter;
 use isthmus_report::{LinkReport, LinkState};
+use isthmus_rule::FarDoc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -207,6 +209,8 @@ impl RunningLink<'_> {
             self.step(Event::CaughtUp);
         }
 
+        self.count_wire_bytes();
+
         // What a resync has to send is unknown until its comparison has ended.
         let existing = self.backfill_backlog(behind, behind_pass).filter(|_| !self.awaits_resync());
         let report = self.report(at, behind, existing);
@@ -225,6 +229,15 @@ impl RunningLink<'_> {
 
         self.idle.end_turn(has_work && self.place.is_intake_open);
         self.schedule_measurement(has_work, began.elapsed());
+    }
+
+    /// Counts the object data that has been sent since the last measurement. Only connections to sites report it.
+    fn count_wire_bytes(&mut self) {
+        if matches!(self.view.peer, FarDoc::Site(_)) {
+            let wire_bytes = self.route.limits.wire_bytes.swap(0, Ordering::Relaxed);
+            self.measures.traffic.sent(wire_bytes);
+            self.metrics.sent(&self.labels, wire_bytes);
+        }
     }
 
     fn schedule_measurement(&mut self, has_work: bool, took: Duration) {
