@@ -3,12 +3,14 @@
 import fcntl
 import json
 import os
+import shutil
 import struct
 import subprocess
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from harness.expect import expect
@@ -62,6 +64,7 @@ class Network:
         self.source = source
         self.destination = destination
         self.hosts = (source, destination)
+        self.link = link
         self.counters = Counters()
         self._congestion = "cubic" if congestion == "unlocked" else f"lock {congestion}"
         self._emulator: subprocess.Popen[bytes] | None = None
@@ -110,3 +113,18 @@ class Network:
         if self._emulator:
             self._emulator.kill()
             self._emulator.wait()
+
+
+@contextmanager
+def two_hosts(link: Link | None, congestion: str, data: Path, logs: Path) -> Iterator[Network]:
+    """Creates two empty hosts and the network between them. Only their logs remain afterwards."""
+    shutil.rmtree(logs, ignore_errors=True)
+    logs.mkdir(parents=True)
+    data.mkdir(parents=True, exist_ok=True)
+    with (
+        TemporaryDirectory(dir=data.resolve()) as directory,
+        closing(Host("source", "192.0.2.1", Path(directory), logs)) as source,
+        closing(Host("destination", "192.0.2.2", Path(directory), logs)) as destination,
+        closing(Network(source, destination, link, congestion)) as network,
+    ):
+        yield network

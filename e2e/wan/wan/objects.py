@@ -9,7 +9,7 @@ from urllib.parse import quote
 from harness.expect import expect
 from harness.process import parallel
 
-from .client import BUCKET, request, respond
+from .client import BUCKET, put_parts, request, respond
 from .host import Host
 
 KIB = 1 << 10
@@ -77,14 +77,8 @@ class Objects:
         if not self._part_size:
             request(host, "PUT", path, self._chunks(number, 0, self.size))
             return
-        upload = quote(re.findall("<UploadId>(.*?)<", request(host, "POST", f"{path}?uploads="))[0], safe="")
-        parts = ""
-        for part, start in enumerate(range(0, self.size, self._part_size), 1):
-            chunks = self._chunks(number, start, min(start + self._part_size, self.size))
-            with respond(host, "PUT", f"{path}?partNumber={part}&uploadId={upload}", chunks) as response:
-                parts += f"<Part><PartNumber>{part}</PartNumber><ETag>{response.headers['etag']}</ETag></Part>"
-        body = f"<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>"
-        request(host, "POST", f"{path}?uploadId={upload}", [body.encode()])
+        starts = range(0, self.size, self._part_size)
+        put_parts(host, path, (self._chunks(number, at, min(at + self._part_size, self.size)) for at in starts))
 
     def write(self, host: Host, count: int) -> None:
         parallel(lambda number: self.put(host, number), range(self.written, self.written + count), self.writers)

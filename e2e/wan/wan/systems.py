@@ -79,6 +79,16 @@ def start_minio(host: Host) -> None:
     wait_for_s3(host)
 
 
+def start_minio_sites(network: Network) -> None:
+    """Starts MinIO on both hosts, with site replication and a bucket."""
+    for host in network.hosts:
+        start_minio(host)
+        os.environ[f"MC_HOST_{host.name}"] = host.endpoint.replace("//", f"//test:{SECRET_KEY}@")
+    network.source.run("mc", "admin", "replicate", "add", "source", "destination")
+    request(network.source, "PUT", f"/{BUCKET}")
+    wait("the bucket is replicated", partial(request, network.source, "GET", f"/{BUCKET}?replication="), 60, 0.2)
+
+
 def write_resources(file: Path, specs: Mapping[str, object]) -> None:
     """Writes one resource of each kind, named after the file."""
     common = {"apiVersion": "replication.isthmus.dev/v1alpha1", "metadata": {"name": file.stem}}
@@ -354,12 +364,7 @@ class Minio(System):
     """MinIO's site replication works through its queue."""
 
     def prepare(self, count: int) -> None:
-        for host in self.network.hosts:
-            start_minio(host)
-            os.environ[f"MC_HOST_{host.name}"] = host.endpoint.replace("//", f"//test:{SECRET_KEY}@")
-        self.source.run("mc", "admin", "replicate", "add", "source", "destination")
-        request(self.source, "PUT", f"/{BUCKET}")
-        wait("the bucket is replicated", partial(request, self.source, "GET", f"/{BUCKET}?replication="), 60, 0.2)
+        start_minio_sites(self.network)
         with self.network.throttled():
             # MinIO hashes keys to its workers, so some would run out of work early in a backlog of the usual length.
             self.objects.write(self.source, 2 * count if count > 1 else 1)

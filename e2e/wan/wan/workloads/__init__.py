@@ -1,0 +1,1 @@
+"""Measures what ordinary uploads cost on the link, and how long they wait."""
