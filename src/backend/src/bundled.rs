@@ -3,6 +3,7 @@
 pub mod network;
 
 use super::{Applied, Body, Client, DrillReply, DrillRequest, Error, PieceLayout, Pieces, Readers, Store};
+use crate::early::{Assembly, Held, HeldQuery, OpenWrites, Segment, WritesQuery};
 use crate::external::ExternalStore;
 use async_trait::async_trait;
 use isthmus_report::capability::Capability;
@@ -134,5 +135,46 @@ impl Pieces for BundledStore {
     }
     async fn forget_pieces(&self, bucket: &str, before_millis: u64) -> Result<u64, Error> {
         self.0.replicas.forget_pieces(bucket, before_millis).await
+    }
+    fn takes_segments(&self) -> bool {
+        true
+    }
+    async fn open_writes(&self, query: WritesQuery) -> Result<OpenWrites, Error> {
+        Ok(self.0.uploads.open_writes(query).await)
+    }
+    async fn read_open(&self, bucket: &str, id: VersionId, number: u32) -> Result<Body, Error> {
+        self.0.uploads.read_open(bucket, id, number).await
+    }
+    async fn segments(&self, bucket: &str, key: &str, id: VersionId) -> Result<Vec<Segment>, Error> {
+        self.0.uploads.segments(bucket, key, id).await
+    }
+    async fn put_segment_piece(
+        &self,
+        bucket: &str,
+        sender: &str,
+        id: VersionId,
+        layout: PieceLayout,
+        number: u32,
+        crc64nvme: u64,
+        is_early: bool,
+        body: Body,
+    ) -> Result<(), Error> {
+        let piece = layout.segment_piece(bucket, sender, id, number, crc64nvme, is_early);
+        self.0.replicas.put_segment_piece(piece, body).await
+    }
+    async fn held_segments(&self, query: HeldQuery) -> Result<Held, Error> {
+        self.0.replicas.held_segments(query).await
+    }
+    async fn apply_segments(
+        &self,
+        bucket: &str,
+        sender: &str,
+        version: Version,
+        segments: Vec<Segment>,
+        traceparent: Option<String>,
+    ) -> Result<Applied, Error> {
+        let version = Box::new(version);
+        let assembly = Assembly { bucket: bucket.into(), sender: sender.into(), version, segments, traceparent };
+        self.0.replicas.apply_segments(assembly).await
     }
 }

@@ -133,8 +133,8 @@ pub trait Pieces: Send + Sync {
     /// count.
     async fn forget_pieces(&self, bucket: &str, before_millis: u64) -> Result<u64, Error>;
 
-    /// Whether the store has the operations below. Release 0.4.0 lacks them, and fails with an error for which
-    /// [`is_unknown_operation`] holds. The answer is `false` while a store in another process has never been reached.
+    /// Whether the store has the operations below. With release 0.4.0, they fail with an error for which
+    /// [`is_unknown_operation`] holds. A store in another process is assumed to have them until it is first reached.
     fn takes_segments(&self) -> bool;
     /// Waits for changes to the writes whose uploads are not committed yet.
     async fn open_writes(&self, query: WritesQuery) -> Result<OpenWrites, Error>;
@@ -142,8 +142,8 @@ pub trait Pieces: Send + Sync {
     async fn read_open(&self, bucket: &str, id: VersionId, number: u32) -> Result<Body, Error>;
     /// Lists the segments of a version. The list is empty if it has none.
     async fn segments(&self, bucket: &str, key: &str, id: VersionId) -> Result<Vec<Segment>, Error>;
-    /// Stores one chunk of a sender's segment durably. An early chunk is refused with [`Error::Full`] if it would take too much
-    /// of the free space or exceed the bucket's quota.
+    /// Stores one chunk of a sender's segment durably. The layout must name the object's key. An early chunk is refused with
+    /// [`Error::Full`] if it would take too much of the free space or exceed the bucket's quota.
     #[allow(clippy::too_many_arguments, reason = "it takes those of `put_piece`, the sender and the urgency")]
     async fn put_segment_piece(
         &self,

@@ -6,6 +6,7 @@ use super::bundled::BundledStore;
 use super::bundled::network::tests::Served;
 use super::recovery_window::{RecoverableData, Setting};
 use super::{Applied, Cursor, Error, Interest, ObjectOperations, PieceLayout, Store};
+use crate::early::{HeldQuery, Segment, WritesQuery};
 use crate::fixture::{BUCKET, body, complete, objects, within};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -63,6 +64,7 @@ async fn suite(store: Arc<dyn Store>, expires: bool) {
     a_change_ends_the_wait_for_it(&store).await;
     many_at_once_arrive_whole(&*store).await;
     a_version_comes_in_pieces_and_some_of_its_bytes_are_read(&*store).await;
+    a_version_comes_in_segments(&*store).await;
     a_backlog_is_of_what_somebody_is_after(&*store).await;
     a_bucket_of_a_drill_is_made_written_and_removed_and_no_other(&*store).await;
     a_body_that_breaks_leaves_nothing(&*store).await;
@@ -203,6 +205,33 @@ async fn a_version_comes_in_pieces_and_some_of_its_bytes_are_read(store: &dyn St
         let bytes = bytes.try_collect::<Vec<_>>().await.unwrap().concat();
         assert!(bytes == whole[range.start as usize..range.end as usize], "{range:?}");
     }
+}
+
+async fn a_version_comes_in_segments(store: &dyn Store) {
+    let Some(pieces) = store.pieces() else { return };
+    let (peer, key, data) = (objects("uploading").await, "in/segments", b"firstlater");
+    let version = peer.operations.put(BUCKET, key, NewObject::default(), body(data)).await.unwrap().version;
+    let segments = [1, 2].map(|part| Segment::of_part(VersionId::from_bytes([part; 16]), part.into(), 5));
+    let apply = || pieces.apply_segments(BUCKET, "west", version.clone(), segments.to_vec(), None);
+    let held = |retain| pieces.held_segments(HeldQuery { bucket: BUCKET.into(), sender: "west".into(), retain });
+
+    for (segment, bytes) in segments.iter().zip(data.chunks(5)) {
+        assert_eq!(apply().await.unwrap(), Applied::NeedsBody);
+        let layout = PieceLayout::of_segment(segment).unwrap().for_key(key);
+        let put = |crc| pieces.put_segment_piece(BUCKET, "west", segment.id, layout, 0, crc, true, body(bytes));
+        let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, bytes);
+        assert_matches!(put(crc ^ 1).await, Err(Error::BadDigest(_)));
+        put(crc).await.unwrap();
+    }
+    assert_eq!(held(None).await.unwrap(), segments.map(|segment| (segment.id, vec![0])));
+    assert_eq!(apply().await.unwrap(), Applied::Applied);
+    assert!(held(Some(Vec::new())).await.unwrap().is_empty());
+    assert_eq!(read(store, &version).await, data);
+
+    let open = pieces.open_writes(WritesQuery::default()).await.unwrap();
+    assert!(pieces.takes_segments() && open.is_complete && open.changed.is_empty());
+    assert!(matches!(pieces.read_open(BUCKET, segments[0].id, 0).await, Err(Error::NoSuchVersion)));
+    assert!(pieces.segments(BUCKET, key, segments[0].id).await.unwrap().is_empty());
 }
 
 async fn a_backlog_is_of_what_somebody_is_after(store: &dyn Store) {

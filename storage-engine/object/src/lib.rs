@@ -75,7 +75,7 @@ pub use request::replica::pieces::PieceLayout;
 pub use request::{coordination, copies, direct, long_poll, migration, operation, publication};
 pub use set::blob::{Pressure, SpoolDirectories, Turn, UploadMemory, digest, with_upload_memory};
 pub use storage_core::feed::delivery::{Destination, ObjectFilter};
-pub use storage_protocol::{Body, Error, Unavailability, locations};
+pub use storage_protocol::{Body, Error, Unavailability, early, locations};
 
 /// The part of scrubbing and healing that a node does for its own drives, on the order of the primary.
 pub mod orders {

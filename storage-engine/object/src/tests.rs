@@ -18,6 +18,7 @@ mod ordered;
 mod publication;
 mod repair;
 mod replica;
+mod segments;
 mod tag;
 mod uploads;
 mod view_listing;

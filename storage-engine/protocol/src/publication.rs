@@ -85,6 +85,14 @@ pub struct Stage {
     pub traceparent: Option<String>,
 }
 
+impl Stage {
+    /// Creates a request for a version whose data, if any, follows it.
+    pub fn new(ticket: Ticket, bucket: String, version: Box<Version>) -> Stage {
+        let (segments, sender) = Default::default();
+        Stage { ticket, bucket, version, piece_bytes: None, segments, sender, traceparent: None }
+    }
+}
+
 /// A long poll for the publication of more than `published` changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Poll {

@@ -158,7 +158,7 @@ fn unfinished_transfers_and_staged_versions_are_erased() {
         }
         let version = Box::new(source.put(VERSIONED, "dir/k", IN_FILES).await);
         let ticket = Ticket { link: "link".into(), epoch: 1, slot: Slot::default() };
-        let stage = Stage { ticket, bucket: VERSIONED.into(), version, piece_bytes: None, traceparent: None };
+        let stage = Stage::new(ticket, VERSIONED.into(), version);
         rig.objects.publisher.stage(stage, Some(body(bytes_of(IN_FILES)))).await.unwrap();
         for dry_run in [true, false] {
             assert_eq!(erase(&rig, VERSIONED, "dir/k", dry_run).await, (1, 0, vec![]));

@@ -1,18 +1,29 @@
-//! Answers the operations whose request is one JSON message, as is the payload of their reply.
+//! Answers the operations whose request is one JSON message, as is the payload of their reply unless that is object data.
 use super::ApiServer;
 use super::answer::RequestOutcome;
 use crate::framing::MessageReader;
 use crate::message::{ApiAnswer, UNKNOWN_OPERATION};
 use crate::operations::{Payload, account_server, bucket_server, decode, encode, object_server};
 use hyper::body::Incoming;
+use storage_object::early::{self, HeldSegment, OpenChunk, SegmentsQuery};
 use storage_object::{Error, copies, journal, locations, publication, recovery_window};
 use storage_s3::admin::relay::SEND_OPERATION;
 use tokio_util::sync::CancellationToken;
 
-/// The operations that are not declared in [`crate::operations`]: object data follows their request, or they are no part of the
-/// replicator's traits.
-const IRREGULAR: [&str; 4] =
-    [copies::RESTORE_OPERATION, publication::STAGE_OPERATION, journal::OPERATION, SEND_OPERATION];
+/// The operations that are not declared in [`crate::operations`]: object data follows their request, they belong to the trait for
+/// chunks, or they are no part of the replicator's traits.
+const IRREGULAR: [&str; 10] = [
+    copies::RESTORE_OPERATION,
+    publication::STAGE_OPERATION,
+    journal::OPERATION,
+    SEND_OPERATION,
+    early::OPEN_WRITES_OPERATION,
+    early::READ_OPEN_OPERATION,
+    early::SEGMENTS_OPERATION,
+    early::PUT_OPERATION,
+    early::HELD_OPERATION,
+    early::APPLY_OPERATION,
+];
 
 /// Returns the operation of this name, if it is one with JSON messages.
 pub(super) fn find(name: &str) -> Option<&'static str> {
@@ -42,6 +53,33 @@ pub(super) async fn answer(
         publication::STAGE_OPERATION => {
             let (stage, has_body): (_, bool) = decode(name, &request)?;
             encode(name, &objects.publisher.stage(stage, has_body.then(|| reader.rest())).await?)?
+        }
+        early::OPEN_WRITES_OPERATION => {
+            let query = decode(name, &request)?;
+            let answered = leaving.run_until_cancelled(objects.uploads.open_writes(query)).await;
+            encode(name, &answered.ok_or_else(|| Error::Unavailable("the connection is closing".into()))?)?
+        }
+        early::READ_OPEN_OPERATION => {
+            let OpenChunk { bucket, id, number } = decode(name, &request)?;
+            return Ok((ApiAnswer::Done, Payload::Bytes(objects.uploads.read_open(&bucket, id, number).await?)));
+        }
+        early::SEGMENTS_OPERATION => {
+            let SegmentsQuery { bucket, key, id } = decode(name, &request)?;
+            encode(name, &objects.uploads.segments(&bucket, &key, id).await?)?
+        }
+        early::PUT_OPERATION => {
+            let piece = decode(name, &request)?;
+            objects.replicas.put_segment_piece(piece, reader.rest()).await?;
+            encode(name, &())?
+        }
+        early::HELD_OPERATION => {
+            let query = decode(name, &request)?;
+            let held = objects.replicas.held_segments(query).await?;
+            encode(name, &Vec::from_iter(held.into_iter().map(|(id, numbers)| HeldSegment(id, numbers))))?
+        }
+        early::APPLY_OPERATION => {
+            let assembly = decode(name, &request)?;
+            encode(name, &objects.replicas.apply_segments(assembly).await?)?
         }
         journal::OPERATION => encode(name, &objects.journal.execute(decode(name, &request)?).await?)?,
         SEND_OPERATION => {

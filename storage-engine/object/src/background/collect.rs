@@ -17,7 +17,7 @@ use crate::pool::{SetId, Sets};
 use crate::request::operation::Operations;
 use crate::request::read::Reader;
 use crate::request::read::list::pass_deleted_keys;
-use crate::request::replica::pieces::{clean_applied, clean_pieces};
+use crate::request::replica::pieces::{clean_pieces, clean_segments};
 use crate::set::ErasureSet;
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -127,7 +127,7 @@ impl Collector {
 
     async fn delete(&self, leftover: Leftover) -> Result<(), Error> {
         match leftover {
-            Leftover::Pieces(bucket, version) => clean_applied(&self.system, bucket, version).await,
+            Leftover::Pieces(prefixes) => clean_segments(&self.system, &prefixes).await,
             Leftover::Upload(key) => match self.system.document(&key).await? {
                 Some(document) => self.operations.clean_upload(&document, true).await,
                 None => Ok(()),

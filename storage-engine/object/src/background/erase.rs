@@ -168,6 +168,7 @@ impl Eraser {
 
         let Some(bucket) = current else { return Ok(()) };
         let keys = if request.is_prefix { vec![None] } else { request.keys().into_iter().map(Some).collect() };
+        let _paused = self.publisher.pause_assemblies().await;
         for key in keys {
             if erase_pieces(&self.system, bucket.id, key).await? {
                 done.remaining.push("A large transfer of the last ten minutes may have had such a key.".into());

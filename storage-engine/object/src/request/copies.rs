@@ -125,7 +125,7 @@ impl Copies {
         let Some(ticket) = ticket else {
             return self.replicas.apply_from(&bucket, *version, source, traceparent).await;
         };
-        self.publisher.stage_from(Stage { ticket, bucket, version, piece_bytes: None, traceparent }, source).await
+        self.publisher.stage_from(Stage { traceparent, ..Stage::new(ticket, bucket, version) }, source).await
     }
 
     async fn read(&self, own_bucket: &str, sources: Vec<(Source, Range<u64>)>) -> Result<Body, Error> {

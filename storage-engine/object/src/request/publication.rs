@@ -13,6 +13,7 @@ pub use storage_protocol::publication::*;
 
 use super::replica::Replicas;
 use super::replica::apply::{BytesSource, drop_description};
+use super::replica::pieces::Transfer;
 use crate::metadata::feed::Feed;
 use crate::{Applied, Body, Error, PieceLayout};
 use batch::{Batches, Target};
@@ -25,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::Worker;
 use storage_model::version::Version;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, RwLockWriteGuard, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -149,11 +150,25 @@ impl Publisher {
     /// # Errors
     /// Those of `Replicas::apply`, and [`Error::Unavailable`] for a [`Refusal`].
     pub fn stage(self: &Arc<Self>, stage: Stage, body: Option<Body>) -> BoxFuture<'_, Result<Applied, Error>> {
-        let source = match stage.piece_bytes.and_then(|bytes| PieceLayout::of_version(&stage.version, bytes)) {
-            Some(layout) => BytesSource::Pieces(layout),
-            None => body.map_or(BytesSource::Nowhere, BytesSource::Stream),
+        let layout = stage.piece_bytes.and_then(|bytes| PieceLayout::of_version(&stage.version, bytes));
+        let transfer = match layout {
+            _ if !stage.segments.is_empty() => {
+                Transfer::of_segments(&stage.version, &stage.sender, stage.segments.clone())
+            }
+            Some(layout) => Ok(Transfer::plain(&stage.version, layout)),
+            None => return Box::pin(self.stage_from(stage, body.map_or(BytesSource::Nowhere, BytesSource::Stream))),
         };
-        Box::pin(self.stage_from(stage, source))
+
+        Box::pin(async move {
+            let source = BytesSource::Pieces(Box::new(transfer?));
+            let _assembling = self.replicas.assemblies.read().await;
+            self.stage_from(stage, source).await
+        })
+    }
+
+    /// Waits until no version is being assembled from transfer chunks, and lets none begin while the guard exists.
+    pub(crate) async fn pause_assemblies(&self) -> RwLockWriteGuard<'_, ()> {
+        self.replicas.assemblies.write().await
     }
 
     pub(crate) async fn stage_from(self: &Arc<Self>, stage: Stage, source: BytesSource) -> Result<Applied, Error> {

@@ -13,7 +13,9 @@ use crate::metadata::leftovers::Leftovers;
 use crate::metadata::packed::Packs;
 use crate::metadata::system::SystemObjects;
 use crate::pool::Sets;
+use pieces::EarlySpace;
 use std::sync::Arc;
+use tokio::sync::RwLock;
 
 /// Stores the versions and data that other sites send.
 pub struct Replicas {
@@ -26,4 +28,7 @@ pub struct Replicas {
     pub(crate) leftovers: Arc<Leftovers>,
     pub(crate) reader: Arc<Reader>,
     pub(crate) writer: Arc<VersionWriter>,
+    pub(crate) early_space: EarlySpace,
+    /// Held shared from the assembly of transfer chunks until a record references their blobs, and exclusively by an erasure.
+    pub(crate) assemblies: RwLock<()>,
 }

@@ -48,7 +48,7 @@ fn ticket(number: u64, length: u64) -> Ticket {
 }
 
 fn request(ticket: Ticket, version: &Version) -> Stage {
-    Stage { ticket, bucket: "bucket".into(), version: Box::new(version.clone()), piece_bytes: None, traceparent: None }
+    Stage::new(ticket, "bucket".into(), Box::new(version.clone()))
 }
 
 async fn stage(peer: &Objects, ticket: Ticket, sent: &Sent) -> Result<Applied, Error> {

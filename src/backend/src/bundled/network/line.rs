@@ -13,11 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_api::framing::framed;
 use storage_api::message::{ApiAnswer, ApiCall, ApiRequest, PROTOCOL_VERSION, UNKNOWN_OPERATION};
+use storage_api::operations::is_unknown_operation;
 use storage_api::serve::{FRAME_BYTES, KEEP_ALIVE, SILENCE_MAX, STREAM_WINDOW_BYTES};
 use storage_core::identity::{self, Identity};
 use storage_core::listen::HANDSHAKE_MAX;
 use storage_core::release::OldRelease;
-use storage_object::{Error, recovery_window};
+use storage_model::wire::Fields;
+use storage_object::{Error, early, recovery_window};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -104,6 +106,8 @@ pub(super) struct Failures {
     pub in_tls: bool,
     /// How often a connection was lost or could not be made. Replacing an old connection does not count.
     pub count: u64,
+    /// Whether the store that was reached last did not know the operations on segments.
+    pub lacks_segments: bool,
 }
 
 /// Maintains the connection like [`keep`], and also publishes its failures.
@@ -119,7 +123,12 @@ pub(super) async fn maintain(
     let mut number = 0;
     let mut replaced = None;
     loop {
-        let dialling = dial(replaced.take(), &target, &identity, &tasks);
+        let dialling = async {
+            let (sender, running) = dial(replaced.take(), &target, &identity, &tasks).await?;
+            let lacks_segments = lacks_segments(sender.clone()).await?;
+            failures.send_modify(|failures| failures.lacks_segments = lacks_segments);
+            Ok::<_, DialError>((sender, running))
+        };
         let Some(dialled) = stop.run_until_cancelled(dialling).await else { break };
         failures.send_modify(|failures| failures.in_tls = matches!(dialled, Err(DialError::Tls(_))));
         let why = match dialled {
@@ -214,17 +223,28 @@ async fn greet(target: &Target, sender: Sender) -> Result<(), DialError> {
 /// The Hello reply is the same in every release. So this sends the name of a request that came with 0.4.0, without its fields.
 /// Every store refuses that before it does any work, but only an older one says that it does not know the name.
 async fn check_release(sender: Sender) -> Result<(), DialError> {
-    let body = Full::new(framed(br#"{"removal":null}"#)).map_err(|never| match never {}).boxed_unsync();
-    let asked = tokio::time::timeout(HANDSHAKE_MAX, exchange(sender, recovery_window::OPERATION, body));
-    let answered = asked.await.map_err(|_| DialError::other("the store did not respond after the Hello request"))?;
-
     // A node without a primary answers that it is unavailable. It closes the connection once it has one.
-    match answered.map_err(|broken| DialError::Other(broken.0))? {
-        Err(Error::Invalid(why)) if why.contains("unknown variant") || why.contains(UNKNOWN_OPERATION) => {
+    match probe(sender, recovery_window::OPERATION, br#"{"removal":null}"#).await? {
+        Some(Error::Invalid(why)) if why.contains("unknown variant") || why.contains(UNKNOWN_OPERATION) => {
             Err(DialError::Other(format!("the replicator refuses the store: {}", OldRelease::UNNAMED)))
         }
         _ => Ok(()),
     }
+}
+
+/// Whether the store lacks the operations on segments, as 0.4.0 does. The request is an empty set of tagged fields, which such a
+/// store decodes before it looks at the name.
+async fn lacks_segments(sender: Sender) -> Result<bool, DialError> {
+    let request = Fields::default().to_bytes();
+    Ok(probe(sender, early::HELD_OPERATION, &request).await?.as_ref().is_some_and(is_unknown_operation))
+}
+
+/// Sends a request that no store executes, and returns the store's refusal.
+async fn probe(sender: Sender, operation: &str, request: &[u8]) -> Result<Option<Error>, DialError> {
+    let body = Full::new(framed(request)).map_err(|never| match never {}).boxed_unsync();
+    let asked = tokio::time::timeout(HANDSHAKE_MAX, exchange(sender, operation, body));
+    let answered = asked.await.map_err(|_| DialError::other("the store did not respond after the Hello request"))?;
+    Ok(answered.map_err(|broken| DialError::Other(broken.0))?.err())
 }
 
 type Connection = http2::Connection<TokioIo<tokio_rustls::client::TlsStream<TcpStream>>, AskBody, TokioExecutor>;

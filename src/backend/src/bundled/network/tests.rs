@@ -185,12 +185,17 @@ async fn a_lost_quorum_is_told_and_counted_by_what_was_asked() {
     assert_eq!(lost(), (1, 1));
 }
 
-/// Serves one connection as a store that answers Hello, and refuses everything else with `refusal`.
-async fn serve_refusing(listener: TcpListener, identity: Identity, refusal: &'static str) {
+/// Serves one connection as a store that answers Hello, and refuses everything else with the `refusal` for its path.
+async fn serve_refusing(
+    listener: TcpListener,
+    identity: Identity,
+    refusal: impl Fn(&str) -> &'static str + Copy + Send + Sync + 'static,
+) {
     let tcp = listener.accept().await.unwrap().0;
     let tls = tokio_rustls::TlsAcceptor::from(identity.configs().server).accept(tcp).await.unwrap();
     let service = hyper::service::service_fn(move |request: hyper::Request<hyper::body::Incoming>| async move {
         let is_hello = request.uri().path() == "/v1/Hello";
+        let refusal = refusal(request.uri().path());
         request.into_body().collect().await.unwrap();
 
         let (status, message) = if is_hello {
@@ -215,7 +220,7 @@ async fn a_store_before_0_4_0_is_refused() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         let files = IdentityFiles::in_folder(&served.certificates.path().join("here/store"));
-        let serving = tokio::spawn(serve_refusing(listener, Identity::load(files).await.unwrap(), refusal));
+        let serving = tokio::spawn(serve_refusing(listener, Identity::load(files).await.unwrap(), move |_| refusal));
 
         let store = served.dial("here", |target| target.endpoint = endpoint).await;
 
@@ -223,6 +228,26 @@ async fn a_store_before_0_4_0_is_refused() {
         assert!(why.contains("refuses the store") && why.contains("upgrade it to 0.4.0 first"), "{why}");
         serving.abort();
     }
+}
+
+#[tokio::test]
+async fn a_store_of_0_4_0_is_used_without_segments() {
+    let served = Served::start().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = listener.local_addr().unwrap().to_string();
+    let files = IdentityFiles::in_folder(&served.certificates.path().join("here/store"));
+    let serving = tokio::spawn(serve_refusing(listener, Identity::load(files).await.unwrap(), |path| match path {
+        "/v1/recovery" => "recovery: invalid type: null",
+        _ => "POST /v1/HeldSegments is no operation of this store; it speaks version 1",
+    }));
+
+    let store = served.dial("here", |target| target.endpoint = endpoint).await;
+    let mut line = store.line.clone();
+    within(line.wait_for(|line| matches!(line, Line::Up { .. }))).await.unwrap();
+
+    assert!(!store.takes_segments());
+    assert!(crate::is_unknown_operation(&store.open_writes(Default::default()).await.unwrap_err()));
+    serving.abort();
 }
 
 #[tokio::test]
@@ -276,7 +301,7 @@ async fn a_batch_that_is_staged_over_the_network_appears_whole_and_keeps_its_leg
     let stage = |number: u64, version: &Version| {
         let slot = Slot { number, ends_batch: number == 1, ..Slot::default() };
         let (ticket, version) = (Ticket { link: String::new(), epoch: 0, slot }, Box::new(version.clone()));
-        Stage { ticket, bucket: "replica".into(), version, piece_bytes: None, traceparent: None }
+        Stage::new(ticket, "replica".into(), version)
     };
     assert_eq!(store.stage_replica(stage(0, &written), None).await.unwrap(), Applied::NeedsBody);
     store.stage_replica(stage(0, &written), Some(body(b"bytes"))).await.unwrap();

@@ -8,7 +8,6 @@ use super::torn::Torn;
 use crate::metadata::bucket::gate::{BatchGate, BucketLocks, log_key};
 use crate::metadata::bucket::sharing::ReplicaBucket;
 use crate::metadata::feed::Feed;
-use crate::metadata::leftovers::Leftover;
 use crate::metadata::system::document::DocumentContent;
 use crate::request::replica::Replicas;
 use crate::request::replica::apply::BytesSource;
@@ -209,8 +208,8 @@ impl Batches {
             if applied == Applied::Applied && Box::pin(self.has_conflict(&bucket.name, version)).await {
                 conflicts.push(Conflicting(Box::new(version.clone())));
             }
-            if change.has_pieces {
-                self.replicas.leftovers.push(Leftover::Pieces(bucket.id, version.id));
+            if let Some(pieces) = &change.pieces {
+                self.replicas.leftovers.push(pieces.clone());
             }
         }
         Ok(conflicts)

@@ -2,6 +2,7 @@
 //!
 //! Small data stays in memory. Other data is written once, and a system object, its holder, references the blobs until the version
 //! does. Like a transfer chunk, a holder is healed and moves between pools.
+use crate::metadata::leftovers::Leftover;
 use crate::metadata::system::document::DocumentContent;
 use crate::pool::KeyHash;
 use crate::request::replica::Replicas;
@@ -29,15 +30,15 @@ pub(super) struct Change {
     /// instead.
     pub(super) data: Option<BlobSet>,
     pub(super) holder: Option<Holder>,
-    /// Whether the version's transfer chunks must be deleted once it is published.
-    pub(super) has_pieces: bool,
+    /// The version's transfer chunks, which are deleted once it is published.
+    pub(super) pieces: Option<Leftover>,
     /// The shares of memory budgets that are returned with the change.
     pub(super) permits: Vec<OwnedSemaphorePermit>,
 }
 
 impl Change {
     pub(super) fn new(version: Version, traceparent: Option<String>) -> Change {
-        Change { version, traceparent, data: None, holder: None, has_pieces: false, permits: Vec::new() }
+        Change { version, traceparent, data: None, holder: None, pieces: None, permits: Vec::new() }
     }
 
     /// Returns the size of the data that the link sends with this change.
@@ -116,7 +117,9 @@ impl Holders {
             return Ok(Prepared::Ready);
         }
 
-        change.has_pieces = matches!(source, BytesSource::Pieces(_));
+        if let BytesSource::Pieces(transfer) = &source {
+            change.pieces = Some(transfer.leftover(bucket.id));
+        }
         let Some(mut data) = self.replicas.take_bytes(bucket, version, birth, source).await? else {
             return Ok(Prepared::NeedsData);
         };

@@ -4,12 +4,12 @@
 //! Each replica is written under a new local ballot, so the drives' promises constrain only that ballot and not the
 //! version's original timestamp. The receiving replicator calls this module, which does not know who sent the version.
 use super::Replicas;
-use super::pieces::gather_pieces;
+use super::pieces::{Transfer, gather_pieces};
 use crate::metadata::encryption::Owner;
 use crate::request::writer::Keeping;
 use crate::set::ballot::{NewId, RecordDraft, Test};
 use crate::set::blob::{BlobSet, StoredBody};
-use crate::{Body, BodyClaims, Bucket, Error, PieceLayout, Protection, Versioning};
+use crate::{Body, BodyClaims, Bucket, Error, Protection, Versioning};
 use storage_core::clock::DATE_AHEAD_MAX_MILLIS;
 use storage_model::record::BucketId;
 use storage_model::version::{Birth, Encryption, EncryptionMethod, Hlc, Version, VersionKind, merge};
@@ -20,7 +20,7 @@ pub(crate) enum BytesSource {
     Nowhere,
     Stream(Body),
     /// The data is in transfer chunks that this store has already stored durably.
-    Pieces(PieceLayout),
+    Pieces(Box<Transfer>),
     /// The data is copied from another version in this store. The second field is that version's encryption setting.
     Copy(Body, Option<Encryption>),
     /// The data was already stored by an earlier attempt.
@@ -253,8 +253,9 @@ impl Replicas {
             BytesSource::Stream(body) | BytesSource::Copy(body, _) => {
                 Some(self.store_replica_body(birth, body, encryption, (bucket.id, &version.key)).await?.data)
             }
-            BytesSource::Pieces(layout) => {
-                gather_pieces(&self.system, &self.encryptor, bucket, version, birth, encryption, layout).await?
+            BytesSource::Pieces(transfer) => {
+                let (system, encryptor) = (&self.system, &self.encryptor);
+                Box::pin(gather_pieces(system, encryptor, bucket, version, birth, encryption, &transfer)).await?
             }
             BytesSource::Nowhere => (birth.size_bytes == 0).then(BlobSet::default),
         };

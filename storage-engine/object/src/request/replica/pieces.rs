@@ -5,27 +5,51 @@
 //!
 //! A chunk is a system object, like a part of a multipart upload. These system objects are deleted soon after the
 //! version is committed. The chunks of abandoned transfers are deleted by age.
+//!
+//! A transfer is a list of segments. A plain transfer has one, and an upload whose chunks were sent early has one for each part
+//! (see [`storage_protocol::early`]).
+mod assembly;
 mod layout;
+mod space;
+mod transfer;
 
+pub(super) use assembly::gather_pieces;
 pub use layout::PieceLayout;
+pub(crate) use space::EarlySpace;
+pub(crate) use transfer::Transfer;
 
 use super::Replicas;
 use super::apply::BytesSource;
-use crate::metadata::encryption::{Encryptor, Owner};
-use crate::metadata::leftovers::Leftover;
+use crate::metadata::encryption::Owner;
 use crate::metadata::system::SystemObjects;
 use crate::metadata::system::document::{DocumentContent, SystemDocument, is_race};
 use crate::pool::KeyHash;
-use crate::set::blob::{BlobSet, StoredBody};
+use crate::set::blob::StoredBody;
 use crate::{Applied, Body, BodyClaims, Bucket, Error};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use crc_fast::CrcAlgorithm;
+use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use storage_drive::entropy;
 use storage_model::record::BucketId;
-use storage_model::version::{Birth, Encryption, EncryptionMethod, Version, VersionId};
-use uuid::Uuid;
+use storage_model::version::{Encryption, Version, VersionId};
+use storage_protocol::early::{Assembly, Held, HeldQuery, SegmentPiece};
+use transfer::{PREFIX, parse_key, piece_key, read_under, scope, segment_of, segment_prefix};
+
+/// How many chunks are deleted concurrently.
+const DELETES_AT_ONCE: usize = 64;
+
+/// A chunk that is about to be stored.
+struct NewChunk<'a> {
+    /// The sender of the segment, or `None` for a plain transfer.
+    sender: Option<&'a str>,
+    segment: VersionId,
+    layout: PieceLayout,
+    number: u32,
+    crc64nvme: u64,
+    is_early: bool,
+}
 
 impl Replicas {
     /// Durably stores one chunk of a large version. It is idempotent. `crc64nvme` is the checksum of the chunk's data.
@@ -43,17 +67,46 @@ impl Replicas {
         crc64nvme: u64,
         body: Body,
     ) -> Result<(), Error> {
+        let chunk = NewChunk { sender: None, segment: version, layout, number, crc64nvme, is_early: false };
+        self.store_chunk(bucket, chunk, body).await
+    }
+
+    /// Durably stores one chunk of a sender's segment, like [`Self::put_piece`].
+    ///
+    /// # Errors
+    /// Those of [`Self::put_piece`], and [`Error::Full`] for an early chunk that would take too much of the free space or exceed
+    /// the bucket's quota.
+    pub async fn put_segment_piece(&self, piece: SegmentPiece, body: Body) -> Result<(), Error> {
+        let SegmentPiece { bucket, sender, segment, is_encrypted, key_hash, number, crc64nvme, is_early } = piece;
+        let (Some(layout), Some(key_hash)) = (PieceLayout::of_segment(&segment), key_hash) else {
+            return Err(Error::Invalid(format!("segment {} has an invalid size, or no object key", segment.id)));
+        };
+
+        let layout = layout.encrypted(is_encrypted).with_key_hash(Some(KeyHash(key_hash)));
+        let chunk = NewChunk { sender: Some(&sender), segment: segment.id, layout, number, crc64nvme, is_early };
+        self.store_chunk(&bucket, chunk, body).await
+    }
+
+    async fn store_chunk(&self, bucket: &str, chunk: NewChunk<'_>, body: Body) -> Result<(), Error> {
+        let NewChunk { sender, segment, layout, number, crc64nvme, is_early } = chunk;
         let range =
             layout.range(number).ok_or_else(|| Error::Invalid(format!("transfer chunk {number} is out of range")))?;
+        let size_bytes = range.end - range.start;
         let bucket = self.buckets.bucket_of_replica(bucket).await?;
-        let said = BASE64.encode(crc64nvme.to_be_bytes());
-        let size_bytes = Some(range.end - range.start);
-        let checksums = BTreeMap::from([("crc64nvme".to_owned(), Some(said))]);
-        let expect = BodyClaims { size_bytes, checksums, is_replica: true, ..BodyClaims::default() };
-        let encryption = layout_for_bucket(&bucket, layout).is_encrypted.then(Encryption::by_store);
-        let sealing = self.encryptor.sealing(encryption.as_ref(), Owner::Version(bucket.id, version)).await?;
-        let key_hash = layout.key_hash.unwrap_or_else(|| KeyHash::of(&version.to_string()));
+        let encryption = must_encrypt(&bucket, layout.is_encrypted).then(Encryption::by_store);
+        let sealing = self.encryptor.sealing(encryption.as_ref(), Owner::Version(bucket.id, segment)).await?;
+
+        let key_hash = layout.key_hash.unwrap_or_else(|| KeyHash::of(&segment.to_string()));
         let set = self.sets.place_by_hash(key_hash).await?;
+        let _reservation = if is_early {
+            let free_bytes = set.capacity().recent().free_bytes;
+            Some(Box::pin(self.early_space.reserve(&self.system, &bucket, size_bytes, free_bytes)).await?)
+        } else {
+            None
+        };
+
+        let checksums = BTreeMap::from([("crc64nvme".to_owned(), Some(BASE64.encode(crc64nvme.to_be_bytes())))]);
+        let expect = BodyClaims { size_bytes: Some(size_bytes), checksums, is_replica: true, ..BodyClaims::default() };
         let (stored, _) = self.encryptor.store_sealed(&set, body, expect, sealing).await?;
         let piece = DocumentContent {
             fields: key_hash.to_fields(),
@@ -62,7 +115,7 @@ impl Replicas {
             data: stored.data,
             ..DocumentContent::default()
         };
-        self.system.put_document(&piece_key(bucket.id, version, number), &piece).await.map(|_| ())
+        self.system.put_document(&piece_key(&scope(bucket.id, sender), segment, number), &piece).await.map(drop)
     }
 
     /// Returns the numbers of the version's transfer chunks that are stored durably.
@@ -71,10 +124,46 @@ impl Replicas {
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn pieces(&self, bucket: &str, version: VersionId, layout: PieceLayout) -> Result<Vec<u32>, Error> {
         let bucket = self.buckets.bucket_of_replica(bucket).await?;
-        Ok(held_pieces(&self.system, bucket.id, version, layout_for_bucket(&bucket, layout))
-            .await?
-            .into_keys()
-            .collect())
+        let scope = scope(bucket.id, None);
+        let is_encrypted = must_encrypt(&bucket, layout.is_encrypted);
+        let usable_number = |chunk: &SystemDocument| {
+            let (_, number) = parse_key(&scope, &chunk.key)?;
+            fits(chunk, layout.range(number), is_encrypted).then_some(number)
+        };
+        Ok(self.system.documents(&segment_prefix(&scope, version)).await?.iter().filter_map(usable_number).collect())
+    }
+
+    /// Lists the chunks of a sender's segments that are stored durably. With [`HeldQuery::retain`], the sender's other segments
+    /// are deleted.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    pub async fn held_segments(&self, query: HeldQuery) -> Result<Held, Error> {
+        let bucket = self.buckets.bucket_of_replica(&query.bucket).await?;
+        let scope = scope(bucket.id, Some(&query.sender));
+        let retained = query.retain.map(BTreeSet::from_iter);
+
+        let mut held = BTreeMap::<VersionId, Vec<u32>>::new();
+        let mut after = None;
+        loop {
+            let (chunks, through) = self.system.documents_after(&scope, after.as_deref()).await?;
+            let mut unwanted = Vec::new();
+            for chunk in chunks {
+                let Some((segment, number)) = parse_key(&scope, &chunk.key) else { continue };
+                if retained.as_ref().is_none_or(|retained| retained.contains(&segment)) {
+                    held.entry(segment).or_default().push(number);
+                } else {
+                    unwanted.push(chunk);
+                }
+            }
+            if !unwanted.is_empty() {
+                delete_all(&self.system, &unwanted).await?;
+                self.early_space.note_deletion();
+            }
+
+            let Some(through) = through else { return Ok(held.into_iter().collect()) };
+            after = Some(through);
+        }
     }
 
     /// Merges a replica from another site into this store, taking its data from the transfer chunks that
@@ -91,10 +180,33 @@ impl Replicas {
         layout: PieceLayout,
         traceparent: Option<String>,
     ) -> Result<Applied, Error> {
-        let id = transfer_id(&version);
-        let applied = self.apply_from(bucket, version, BytesSource::Pieces(layout), traceparent).await?;
+        let transfer = Transfer::plain(&version, layout);
+        self.apply_transfer(bucket, version, transfer, traceparent).await
+    }
+
+    /// Merges a replica into this store like [`Self::apply_pieces`], taking its data from the chunks that
+    /// [`Self::put_segment_piece`] stored for the same sender and object key.
+    ///
+    /// # Errors
+    /// Those of [`Self::apply_pieces`], and [`Error::Invalid`] if the version cannot consist of these segments.
+    pub async fn apply_segments(&self, assembly: Assembly) -> Result<Applied, Error> {
+        let Assembly { bucket, sender, version, segments, traceparent } = assembly;
+        let transfer = Transfer::of_segments(&version, &sender, segments)?;
+        self.apply_transfer(&bucket, *version, transfer, traceparent).await
+    }
+
+    async fn apply_transfer(
+        &self,
+        bucket: &str,
+        version: Version,
+        transfer: Transfer,
+        traceparent: Option<String>,
+    ) -> Result<Applied, Error> {
+        let leftover = transfer.leftover(self.buckets.bucket_of_replica(bucket).await?.id);
+        let _assembling = self.assemblies.read().await;
+        let applied = self.apply_from(bucket, version, BytesSource::Pieces(Box::new(transfer)), traceparent).await?;
         if applied != Applied::NeedsBody {
-            self.leftovers.push(Leftover::Pieces(self.buckets.bucket_of_replica(bucket).await?.id, id));
+            self.leftovers.push(leftover);
         }
         Ok(applied)
     }
@@ -107,33 +219,27 @@ impl Replicas {
     pub async fn forget_pieces(&self, bucket: &str, before_millis: u64) -> Result<u64, Error> {
         let bucket = self.buckets.bucket_of_replica(bucket).await?;
         let is_old = |d: &SystemDocument| d.order.hlc.millis() < before_millis && !is_applied(d);
-        delete_chunks_where(&self.system, &format!("{PREFIX}{}/", bucket.id.0.as_simple()), &|pieces| {
-            pieces.iter().all(is_old)
-        })
-        .await
+        delete_chunks_where(&self.system, &scope(bucket.id, None), &|pieces| pieces.iter().all(is_old)).await
     }
 }
 
-const PREFIX: &str = "piece/";
-
-/// The ID under which the chunks of a version are stored.
-fn transfer_id(version: &Version) -> VersionId {
-    version.displaced_id().unwrap_or(version.id)
+/// Whether a bucket encrypts the chunks of a version. With default encryption, no chunk reaches a drive unencrypted.
+fn must_encrypt(bucket: &Bucket, is_version_encrypted: bool) -> bool {
+    is_version_encrypted || bucket.encryption.is_some()
 }
 
-/// Returns the layout in which this bucket stores the chunks. With default encryption, no chunk reaches a drive
-/// unencrypted.
-fn layout_for_bucket(bucket: &Bucket, layout: PieceLayout) -> PieceLayout {
-    layout.encrypted(layout.is_encrypted || bucket.encryption.is_some())
+/// Whether a chunk can supply `range`. One of another size belongs to another layout, and a plaintext chunk is of no use to an
+/// encrypted version.
+fn fits(chunk: &SystemDocument, range: Option<Range<u64>>, is_encrypted: bool) -> bool {
+    let has_size = range.is_some_and(|range| range.end - range.start == chunk.content.size_bytes);
+    has_size && chunk.content.data.blobs.iter().all(|blob| blob.seal.is_some()) == is_encrypted
 }
 
-/// Returns the bucket and the version that a transfer chunk belongs to, from the chunk's key.
-fn version_of(document: &SystemDocument) -> Option<(BucketId, &str)> {
-    let (bucket, rest) = document.key.strip_prefix(PREFIX)?.split_once('/')?;
-    Some((BucketId(Uuid::try_parse(bucket).ok()?), rest.split('/').next()?))
+fn has_key_hash(chunk: &SystemDocument, hash: KeyHash) -> bool {
+    hash.to_fields().iter().all(|(name, value)| chunk.content.fields.get(name) == Some(value))
 }
 
-/// The field that is set on a version's first transfer chunk before the version is committed.
+/// The field of a system object whose blobs a version references, or is about to.
 const APPLIED: &str = "applied";
 /// How long applying a version may take.
 const APPLY_MILLIS_MAX: u64 = 10 * 60_000;
@@ -146,7 +252,7 @@ fn is_applied(document: &SystemDocument) -> bool {
 pub(crate) async fn clean_pieces(system: &SystemObjects, buckets: &BTreeSet<BucketId>) -> Result<(), Error> {
     let before = system.sets.clock.now_millis().saturating_sub(APPLY_MILLIS_MAX);
     let is_over = |pieces: &[SystemDocument]| {
-        let has_bucket = version_of(&pieces[0]).is_none_or(|(bucket, _)| buckets.contains(&bucket));
+        let has_bucket = segment_of(&pieces[0]).is_none_or(|(bucket, _)| buckets.contains(&bucket));
         !has_bucket || pieces.iter().any(|piece| is_applied(piece) && piece.order.hlc.millis() < before)
     };
     delete_chunks_where(system, PREFIX, &is_over).await.map(drop)
@@ -155,9 +261,9 @@ pub(crate) async fn clean_pieces(system: &SystemObjects, buckets: &BTreeSet<Buck
 /// Deletes the transfer chunks of one key, or else those of all unfinished transfers, because a chunk has only the hash of its
 /// key. Returns whether chunks are left that a version may be about to reference.
 pub(crate) async fn erase_pieces(system: &SystemObjects, bucket: BucketId, key: Option<&str>) -> Result<bool, Error> {
-    let prefix = format!("{PREFIX}{}/", bucket.0.as_simple());
-    let is_meant = |pieces: &[SystemDocument]| match key.map(|key| KeyHash::of(key).to_fields()) {
-        Some(hash) => hash.iter().all(|(name, value)| pieces[0].content.fields.get(name) == Some(value)),
+    let prefix = scope(bucket, None);
+    let is_meant = |pieces: &[SystemDocument]| match key.map(KeyHash::of) {
+        Some(hash) => pieces.iter().any(|piece| has_key_hash(piece, hash)),
         None => !pieces.iter().any(is_applied),
     };
     delete_chunks_where(system, &prefix, &is_meant).await?;
@@ -166,8 +272,19 @@ pub(crate) async fn erase_pieces(system: &SystemObjects, bucket: BucketId, key: 
 
 /// Deletes the transfer chunks of a version that was committed.
 pub(crate) async fn clean_applied(system: &SystemObjects, bucket: BucketId, version: VersionId) -> Result<(), Error> {
-    for piece in system.documents(&version_prefix(bucket, version)).await? {
-        system.delete_document(&piece).await?;
+    clean_segments(system, &BTreeSet::from([segment_prefix(&scope(bucket, None), version)])).await
+}
+
+/// Deletes the chunks of the segments with these key prefixes.
+pub(crate) async fn clean_segments(system: &SystemObjects, prefixes: &BTreeSet<String>) -> Result<(), Error> {
+    delete_all(system, &read_under(system, prefixes).await?).await
+}
+
+/// Deletes those of the chunks that have not changed since they were read.
+async fn delete_all(system: &SystemObjects, chunks: &[SystemDocument]) -> Result<(), Error> {
+    for some in chunks.chunks(DELETES_AT_ONCE) {
+        let deletes = Vec::from_iter(some.iter().map(|chunk| system.delete_document(chunk)));
+        join_all(deletes).await.into_iter().collect::<Result<(), Error>>()?;
     }
     Ok(())
 }
@@ -181,7 +298,7 @@ pub(super) async fn hold_temporarily(
     bucket: BucketId,
     stored: &StoredBody,
 ) -> Result<(), Error> {
-    let key = piece_key(bucket, VersionId::from_uuid(entropy::id()), 0);
+    let key = piece_key(&scope(bucket, None), VersionId::from_uuid(entropy::id()), 0);
     let content = DocumentContent {
         fields: BTreeMap::from([(APPLIED.into(), "yes".into())]),
         size_bytes: stored.size_bytes,
@@ -193,7 +310,7 @@ pub(super) async fn hold_temporarily(
     system.delete_document(&SystemDocument { key, order, content }).await
 }
 
-/// Deletes the transfer chunks under a key prefix, for each version for which `is_over` holds. Returns how many.
+/// Deletes the transfer chunks under a key prefix, for each segment for which `is_over` holds. Returns how many.
 async fn delete_chunks_where(
     system: &SystemObjects,
     prefix: &str,
@@ -203,7 +320,7 @@ async fn delete_chunks_where(
     loop {
         let (documents, through) = system.documents_after(prefix, after.as_deref()).await?;
         for document in documents {
-            if of_one.first().is_some_and(|first| version_of(first) != version_of(&document)) {
+            if of_one.first().is_some_and(|first| segment_of(first) != segment_of(&document)) {
                 forgotten += delete_chunks_if_over(system, std::mem::take(&mut of_one), is_over).await?;
             }
             of_one.push(document);
@@ -224,105 +341,12 @@ async fn delete_chunks_if_over(
     }
     for piece in &pieces {
         match system.swap_document(&piece.key, Some(&piece.order), None).await {
-            // The transfer has continued, or is being applied.
+            // The transfer has continued.
             Err(error) if is_race(&error) => return Ok(0),
             deleted => _ = deleted?,
         }
     }
     Ok(pieces.len() as u64)
-}
-
-async fn held_pieces(
-    system: &SystemObjects,
-    bucket: BucketId,
-    version: VersionId,
-    layout: PieceLayout,
-) -> Result<BTreeMap<u32, SystemDocument>, Error> {
-    let prefix = version_prefix(bucket, version);
-    let mut held = BTreeMap::new();
-    for document in system.documents(&prefix).await? {
-        let number = document.key.strip_prefix(&prefix).and_then(|n| n.parse().ok());
-        let number: u32 = number.ok_or_else(|| {
-            Error::Corrupt(format!("a stored transfer chunk of version {version} has an invalid number"))
-        })?;
-        // A chunk of another size belongs to another layout and does not count. Neither does a plaintext chunk of an
-        // encrypted version.
-        let bytes = layout.range(number).map(|range| range.end - range.start);
-        let is_encrypted = document.content.data.blobs.iter().all(|blob| blob.seal.is_some());
-        if bytes == Some(document.content.size_bytes) && is_encrypted == layout.is_encrypted {
-            held.insert(number, document);
-        }
-    }
-    Ok(held)
-}
-
-/// Assembles a version's data from its transfer chunks, or returns `None` if some are missing. `encryption` is how
-/// this store encrypts it.
-pub(super) async fn gather_pieces(
-    system: &SystemObjects,
-    encryptor: &Encryptor,
-    bucket: &Bucket,
-    whole: &Version,
-    birth: &Birth,
-    encryption: Option<&Encryption>,
-    layout: PieceLayout,
-) -> Result<Option<BlobSet>, Error> {
-    let layout = layout_for_bucket(bucket, layout.encrypted(birth.is_sealed_by_store()));
-    let bucket = bucket.id;
-    let version = transfer_id(whole);
-    if layout.size_bytes() != birth.sent_bytes() {
-        return Err(Error::Invalid(format!(
-            "the chunks of the transfer add up to {} bytes, but the object version has {} bytes",
-            layout.size_bytes(),
-            birth.sent_bytes()
-        )));
-    }
-    let held = held_pieces(system, bucket, version, layout).await?;
-    if held.len() < layout.count() as usize {
-        return Ok(None);
-    }
-    let (mut data, mut crc) = (BlobSet::default(), None);
-    for document in held.values() {
-        let DocumentContent { crc64nvme, size_bytes, data: piece, .. } = &document.content;
-        crc = Some(match crc {
-            None => *crc64nvme,
-            Some(before) => crc_fast::checksum_combine(CrcAlgorithm::Crc64Nvme, before, *crc64nvme, *size_bytes),
-        });
-        data.append(piece);
-    }
-    let of_transfer = Owner::Version(bucket, version);
-    let owner = if whole.id.is_null() { Owner::Key(bucket, &whole.key) } else { of_transfer };
-    if let Some(EncryptionMethod::Named(name)) = encryption.map(|encryption| &encryption.method) {
-        // The chunks arrived before the version's master key was known.
-        encryptor.admit_master_key(name).await?;
-        for blob in &mut data.blobs {
-            encryptor.seal_again(blob, Some(name.as_str()), of_transfer, owner)?;
-        }
-    } else if whole.id.is_null() {
-        for blob in &mut data.blobs {
-            encryptor.seal_again(blob, None, of_transfer, owner)?;
-        }
-    }
-    if crc != Some(birth.sent_crc64nvme()) {
-        for document in held.values() {
-            system.swap_document(&document.key, Some(&document.order), None).await?;
-        }
-        return Err(Error::BadDigest("crc64nvme of the assembled chunks".into()));
-    }
-    // The chunks are marked before the version references their blobs. From then on, they are only deleted once it is
-    // known to do so.
-    let first = held.values().next().expect("a transfer has at least one chunk");
-    let mut content = first.content.clone();
-    content.fields.insert(APPLIED.into(), "yes".into());
-    system.swap_document(&first.key, Some(&first.order), Some(&content)).await?;
-    Ok(Some(data))
-}
-
-fn version_prefix(bucket: BucketId, version: VersionId) -> String {
-    format!("{PREFIX}{}/{version}/", bucket.0.as_simple())
-}
-fn piece_key(bucket: BucketId, version: VersionId, number: u32) -> String {
-    format!("{}{number:05}", version_prefix(bucket, version))
 }
 
 #[cfg(test)]
@@ -331,6 +355,7 @@ mod tests {
     use super::*;
     use crate::fixture::{Set, body};
     use crate::{NewObject, Objects, Versioning};
+    use crc_fast::CrcAlgorithm;
     use futures::TryStreamExt;
     use std::assert_matches;
     use storage_core::clock::{Clock, SystemClock};

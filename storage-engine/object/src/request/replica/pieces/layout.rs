@@ -1,11 +1,12 @@
 //! Computes how a large version is split into chunks for transfer.
 use crate::pool::KeyHash;
 use std::ops::Range;
-use storage_model::version::Version;
+use storage_model::version::{Version, VersionId};
+use storage_protocol::early::{Segment, SegmentPiece};
 
 /// The minimum size of a transfer chunk, except for the last one.
 pub const PIECE_BYTES_MIN: u64 = 1 << 20;
-/// The maximum number of transfer chunks per version. The version's record references one blob per chunk.
+/// The maximum number of transfer chunks per segment. The version's record references one blob per chunk.
 pub const PIECES_MAX: u64 = 10_000;
 
 /// How a version is split into transfer chunks. All have the same size, except the last, which holds the remainder.
@@ -60,6 +61,33 @@ impl PieceLayout {
         let birth = version.birth.as_ref().filter(|_| !version.id.is_null())?;
         let layout = PieceLayout::new(birth.sent_bytes(), piece_bytes)?;
         Some(layout.encrypted(birth.is_sealed_by_store()).for_key(&version.key))
+    }
+
+    /// Returns the layout of a segment, or `None` if it is empty or its sizes are outside the limits.
+    pub fn of_segment(segment: &Segment) -> Option<PieceLayout> {
+        PieceLayout::new(segment.size_bytes, segment.piece_bytes)
+    }
+
+    /// Returns the request that stores a chunk of the segment `id`, which has this layout.
+    pub fn segment_piece(
+        self,
+        bucket: &str,
+        sender: &str,
+        id: VersionId,
+        number: u32,
+        crc64nvme: u64,
+        is_early: bool,
+    ) -> SegmentPiece {
+        SegmentPiece {
+            bucket: bucket.into(),
+            sender: sender.into(),
+            segment: Segment { id, size_bytes: self.size_bytes, piece_bytes: self.piece_bytes },
+            is_encrypted: self.is_encrypted,
+            key_hash: self.key_hash.map(|hash| hash.0),
+            number,
+            crc64nvme,
+            is_early,
+        }
     }
 
     /// Sets the hash of the version's key in a layout.
