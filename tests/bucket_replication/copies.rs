@@ -127,8 +127,13 @@ async fn the_data_is_sent_if_the_peer_forbids_or_lacks_the_source() {
     for id in fra.s3().ids(BUCKET, "public/small").await {
         fra.s3().purge("public/small", &id).await.unwrap();
     }
-    // The recovery window still has the data, until it is freed.
+    // The recovery window still has the data, until it is freed. The other copies go too, or a delta would use them.
     assert_eq!(copied_mib("public/small", "public/kept", 2).await, 0);
+    for key in ["public/allowed", "public/kept"] {
+        for id in fra.s3().ids(BUCKET, key).await {
+            fra.s3().purge(key, &id).await.unwrap();
+        }
+    }
     harness::ended(&fra.cli(&["bucket", "free", BUCKET, "--yes"]).await, 0);
     assert_eq!(copied_mib("public/small", "public/purged", 2).await, 2);
 }

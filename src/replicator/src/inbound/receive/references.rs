@@ -58,7 +58,12 @@ impl SiteReceiver {
     }
 
     /// Returns `None` unless this site has all sources, and the peer may read them.
-    async fn check_readable(&self, peer: &str, own_bucket: &str, sources: &[(Source, Range<u64>)]) -> Option<()> {
+    pub(super) async fn check_readable(
+        &self,
+        peer: &str,
+        own_bucket: &str,
+        sources: &[(Source, Range<u64>)],
+    ) -> Option<()> {
         for (Source { bucket, key, id }, _) in sources {
             let bucket = bucket.as_deref().unwrap_or(own_bucket);
             let reader = ok_or_log(history::reader(self, peer, bucket).await).filter(|it| it.may_ask(bucket, key))?;
