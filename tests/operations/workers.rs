@@ -55,8 +55,8 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
         "bucket-check/orders/ams catch-up-check \
          certificate/peer-listener certificate/peer/ams changed-buckets consumer-cleanup data-loss-check destinations \
          drill-cleanup drill-deadlines erasures health/consumers health/journal health/store jobs journal-reload lag-history \
-         lifecycle-sources link-leases link-planner lost-versions migrations peer-users received/ams resources restores \
-         resync rule-windows/ams site-replication stale-chunks store-users suspensions unsent-versions \
+         lifecycle-sources link-leases link-planner lost-versions migrations open-writes peer-users received/ams resources \
+         restores resync rule-windows/ams site-replication stale-chunks store-users suspensions unsent-versions \
          verify/orders/ams"
     );
 

@@ -376,6 +376,8 @@ impl Replicator {
         self.tasks.spawn_until(following.clone(), async move {
             activity.follow(&*shared.store, &*shared.clock, &refill).await
         });
+        let (uploads, shared) = (self.links.uploads.clone(), self.shared.clone());
+        self.tasks.spawn_until(following.clone(), async move { uploads.follow(&*shared.store, &*shared.clock).await });
         let _following = following.drop_guard();
         tokio::join!(
             self.replicate(stop),

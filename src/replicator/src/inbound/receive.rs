@@ -8,7 +8,9 @@ mod bucket;
 mod changed_buckets;
 mod conflicts;
 mod deciding;
+mod delta;
 mod drill;
+mod early;
 mod epochs;
 pub(crate) mod history;
 mod late;
@@ -29,7 +31,7 @@ use crate::state::grants::Grants;
 use crate::state::outages::Outages;
 use async_trait::async_trait;
 use epochs::{Epochs, IncomingLink};
-use isthmus_backend::{Error, Store};
+use isthmus_backend::{Error, Held, Store};
 use isthmus_journal::Journal;
 use isthmus_link::{Reason, Why};
 use isthmus_peer::channel::{self, CallError, Caller, SiteChannel};
@@ -41,7 +43,7 @@ use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::frame::roles::RoleNews;
 use isthmus_peer::instances::Instances;
 use isthmus_peer::ordered::Slot;
-use isthmus_peer::{Ack, Incoming, Receiver};
+use isthmus_peer::{Ack, HeldAsk, Incoming, Receiver};
 use isthmus_report::capability::Capability;
 use isthmus_report::cause::DestinationCause;
 use isthmus_rule::Resources;
@@ -158,6 +160,18 @@ impl Receiver for SiteReceiver {
 
     fn takes_pieces(&self) -> bool {
         self.store.pieces().is_some()
+    }
+
+    fn takes_segments(&self) -> bool {
+        self.segment_store().is_ok()
+    }
+
+    fn takes_deltas(&self) -> bool {
+        self.takes_pieces()
+    }
+
+    async fn held_segments(&self, site: &str, peer: &str, ask: HeldAsk) -> Result<Held, Why> {
+        self.answer_held(site, peer, ask).await
     }
 
     async fn highest_epoch(&self, site: &str, link: &str) -> u64 {

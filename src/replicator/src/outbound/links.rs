@@ -16,6 +16,8 @@ use super::run::Command;
 use super::run::gauges::{Gauges, Succession};
 use super::run::owner::{self, LinkPath, Owner};
 use super::run::question::LinkQuestion;
+use super::send::early::LinkUploads;
+use super::send::early::follow::SiteUploads;
 use super::send::far_end::{Far, FarEnd};
 use super::send::foreign::gate::Gate;
 use super::send::import::Importer;
@@ -23,6 +25,7 @@ use super::send::limits::SiteLimits;
 use super::send::link_watch::LinkWatch;
 use crate::sharing::members::clearance::Clearance;
 use crate::sharing::members::rule_windows::cloud_of;
+use crate::state::signals::Subscription;
 use crate::state::suspensions::SuspensionStore;
 use crate::state::tasks::Tasks;
 use isthmus_backend::external::ExternalStore;
@@ -68,6 +71,8 @@ struct LinkHandle {
     proof: watch::Receiver<Option<ProofReport>>,
     /// Stops the link's background verification, health check and bucket checks when it is dropped.
     _side_tasks: DropGuard,
+    /// Tells a link to a site about the open writes of its bucket.
+    _open_writes: Option<Subscription<LinkUploads>>,
 }
 
 /// The channels of the health check (gate) of a link to an external S3 store.
@@ -128,6 +133,7 @@ pub(crate) struct Links {
     /// The bandwidth and transfer limits that the links share.
     pub limits: SiteLimits,
     pub activity: Arc<Activity>,
+    pub uploads: Arc<SiteUploads>,
     /// Set once the applied rules include every suspension. Until then, no link starts.
     pub may_start: watch::Sender<bool>,
     /// The external stores that imports read.
@@ -180,6 +186,7 @@ impl Links {
             limits,
             turns: Arc::default(),
             activity,
+            uploads: Arc::default(),
             may_start: watch::Sender::new(false),
             state,
         }
@@ -417,6 +424,13 @@ impl Links {
         let is_to_site = matches!(view.peer, FarDoc::Site(_));
         let namesakes = is_to_site.then(|| Arc::new(NamesakeCheck::new(self.offers.clone(), &name.peer)));
         limits.namesakes.clone_from(&namesakes);
+        let mut _open_writes = None;
+        if is_to_site {
+            let (early, subscription) =
+                self.uploads.subscribe(&view.rule.bucket, &name.peer, self.shared.clock.clone());
+            limits.early = early;
+            _open_writes = Some(subscription);
+        }
         let last_loss = self.refill.last_loss();
         let path = LinkPath {
             source: self.source_of(importer.clone()),
@@ -466,8 +480,19 @@ impl Links {
         };
         let task = tokio::spawn(run_after(former, Box::new(owner), importer));
         let _side_tasks = side_tasks.drop_guard();
-        let handle =
-            LinkHandle { commands, watch, bucket, failure, journal_failure, gate, task, compared, proof, _side_tasks };
+        let handle = LinkHandle {
+            commands,
+            watch,
+            bucket,
+            failure,
+            journal_failure,
+            gate,
+            task,
+            compared,
+            proof,
+            _side_tasks,
+            _open_writes,
+        };
         state.links.insert(name, handle);
     }
 

@@ -9,6 +9,7 @@ mod begin;
 mod count;
 mod dates;
 mod delete_search;
+mod early;
 pub mod existing;
 pub mod feed;
 mod full_peer;
@@ -167,6 +168,7 @@ impl RunningLink<'_> {
     /// Runs the link without moving it into the future, which would hold it twice.
     async fn run_in_place(&mut self) -> Ended {
         self.order.reset();
+        self.restart_early_chunks();
         let connection = self.connection_event();
         self.step(connection);
         if self.conditions.borrow_and_update().iter().any(|c| c.holds) {
@@ -185,6 +187,7 @@ impl RunningLink<'_> {
             self.start_looking_at_obstacle();
             self.start_searching_deletes();
             self.start_reads();
+            self.tend_early_chunks();
 
             let input = self.next().await;
             let is_new_destination = matches!(input, LinkInput::FarEnd);
@@ -194,6 +197,7 @@ impl RunningLink<'_> {
             self.follow_window(is_new_destination);
         };
 
+        self.under_way.early = None;
         self.idle.wake();
         self.gauges.set(|metrics| metrics.stop_link(&self.labels));
         ended
@@ -247,6 +251,9 @@ impl RunningLink<'_> {
         }
         if settings.commit_order != self.settings.commit_order {
             self.order.reset();
+        }
+        if settings != *self.settings {
+            self.restart_early_chunks();
         }
         self.settings = Arc::new(settings.clone());
         Event::RuleAltered(settings)

@@ -5,6 +5,8 @@ pub(crate) mod any_node;
 pub mod attempts;
 pub mod claim;
 mod copy_order;
+pub(crate) mod delta;
+pub(crate) mod early;
 pub mod endpoint;
 pub mod far_end;
 pub mod foreign;

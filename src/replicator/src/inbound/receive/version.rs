@@ -5,10 +5,10 @@
 use super::epochs::IncomingLink;
 use super::validity::{check_well_formed, deletes_data};
 use super::{NOT_THE_OWNER, Rejection, SiteReceiver, ack_error, refused, retry, shared_bucket};
-use isthmus_backend::{Applied, Body, Error, PieceLayout, Pieces};
+use isthmus_backend::{Applied, Body, Error, PieceLayout, Pieces, Segment};
 use isthmus_link::{Reason, Why};
 use isthmus_peer::ordered::Slot;
-use isthmus_peer::{Ack, Incoming, Portion};
+use isthmus_peer::{Ack, Delta, Extension, Incoming, Portion};
 use isthmus_rule::allow::{Permission, Refusal};
 use isthmus_telemetry::trace::span::{self, Work};
 use storage_model::version::Version;
@@ -45,7 +45,9 @@ impl SiteReceiver {
 
     /// Checks a version and applies it, or stages it if it has a slot.
     async fn receive_version(&self, incoming: Incoming, slot: Option<Slot>) -> Ack {
-        let Incoming { site, peer, link, epoch, bucket, version, body, portion, traceparent, relayed } = incoming;
+        let Incoming { site, peer, link, epoch, bucket, version, mut body, portion, traceparent, relayed, extension } =
+            incoming;
+        let extension = extension.as_deref();
 
         // A shared bucket is named with its ID, so that no version enters a later bucket of the same name.
         let mut name_with_id = None;
@@ -60,8 +62,21 @@ impl SiteReceiver {
         debug_assert!(target.starts_with(&bucket), "the version goes to the bucket whose grant is checked");
         let delivery = Delivery { peer: &peer, link, epoch, is_relayed: relayed, bucket: &bucket, target };
 
-        if let Err(ack) = self.check_version(&delivery, &version).await {
+        // Only a chunk is exempt from the checks that a version needs.
+        let of_segment = extension.filter(|it| it.of_segment && matches!(portion, Portion::Piece { .. }));
+        let checked = match of_segment {
+            Some(chunk) => Box::pin(self.check_segment(&delivery, &version, chunk.is_early)).await,
+            None => self.check_version(&delivery, &version).await,
+        };
+        if let Err(ack) = checked {
             return ack;
+        }
+
+        if let Some(delta) = extension.and_then(|it| it.delta.as_ref()) {
+            body = Box::pin(self.expand_portion(&delivery, &version, portion, delta, body)).await;
+            if body.is_none() {
+                return Ack::NeedsBody;
+            }
         }
 
         // Without a slot, clients see the version at once, whatever its place in commit order. They never see a chunk.
@@ -72,7 +87,8 @@ impl SiteReceiver {
         let ticket = slot.map(|slot| Ticket { link: self.staging_name(link, &bucket).to_string(), epoch, slot });
 
         // A copy of an object that this site already has needs no transfer of its data.
-        let may_have_data = body.is_none() && References::of(&version).sources().next().is_some();
+        let may_have_data =
+            body.is_none() && of_segment.is_none() && References::of(&version).sources().next().is_some();
         if may_have_data {
             let taking = self.take_referenced(&delivery, &version, portion, traceparent.clone(), ticket.clone());
             if let Some(ack) = Box::pin(taking).await {
@@ -80,19 +96,30 @@ impl SiteReceiver {
             }
         }
 
+        let segments = match (portion, extension) {
+            (Portion::Assemble { .. }, Some(extension)) => extension.segments.clone(),
+            _ => Vec::new(),
+        };
         let stored = match (portion, ticket) {
             (Portion::Piece { piece_bytes, number, crc64nvme }, _) => {
-                self.take_chunk(target, &version, piece_bytes, (number, crc64nvme), body).await
+                self.take_chunk(&delivery, &version, piece_bytes, (number, crc64nvme), of_segment, body).await
+            }
+            (Portion::Assemble { .. }, None) if !segments.is_empty() => {
+                Box::pin(self.assemble_segments(&delivery, version, segments, traceparent)).await
             }
             (Portion::Whole, None) => self.take_whole(&delivery, version, body, traceparent).await,
             (Portion::Assemble { piece_bytes }, None) => {
                 self.assemble(&delivery, version, piece_bytes, traceparent).await
             }
             (Portion::Whole | Portion::Assemble { .. }, Some(ticket)) => {
-                let piece_bytes =
-                    if let Portion::Assemble { piece_bytes } = portion { Some(piece_bytes) } else { None };
+                let (piece_bytes, sender) = match portion {
+                    _ if !segments.is_empty() => (None, link.to_string()),
+                    Portion::Assemble { piece_bytes } => (Some(piece_bytes), String::new()),
+                    _ => (None, String::new()),
+                };
+                let version = Box::new(version);
                 let stage =
-                    Stage { ticket, bucket: target.into(), version: Box::new(version), piece_bytes, traceparent };
+                    Stage { ticket, bucket: target.into(), version, piece_bytes, segments, sender, traceparent };
                 self.take_staged(stage, body).await
             }
         };
@@ -109,8 +136,28 @@ impl SiteReceiver {
         }
     }
 
-    /// Makes every check that must pass before a version is stored, and counts a rejection.
+    /// Makes every check that must pass before a version is stored.
     async fn check_version(&self, delivery: &Delivery<'_>, version: &Version) -> Result<(), Ack> {
+        self.check_and_count(delivery, version).await?;
+
+        // This comes last, because it may write a cover, which a rejected version must not cause.
+        self.check_late(delivery, version).await
+    }
+
+    /// Makes the checks for a chunk of a segment, which write nothing to the bucket.
+    async fn check_segment(&self, delivery: &Delivery<'_>, record: &Version, is_early: bool) -> Result<(), Ack> {
+        // A rejected early chunk is not counted, because its version may never exist, and is counted if it does.
+        if is_early {
+            self.check_sender(delivery, record).await?;
+            self.check_record(delivery.peer, delivery.bucket, record)?;
+        } else {
+            self.check_and_count(delivery, record).await?;
+        }
+        self.check_intake(delivery.link.site, delivery.bucket, is_early).await
+    }
+
+    /// Checks the sender and the record, and counts a rejection.
+    async fn check_and_count(&self, delivery: &Delivery<'_>, version: &Version) -> Result<(), Ack> {
         let Delivery { peer, bucket, .. } = *delivery;
 
         if let Err(ack) = self.check_sender(delivery, version).await {
@@ -127,10 +174,7 @@ impl SiteReceiver {
             }
             return Err(ack);
         }
-        self.check_record(peer, bucket, version)?;
-
-        // This comes last, because it may write a cover, which a rejected version must not cause.
-        self.check_late(delivery, version).await
+        self.check_record(peer, bucket, version)
     }
 
     /// Checks that this sender may write the version to the bucket now.
@@ -173,6 +217,26 @@ impl SiteReceiver {
         }
     }
 
+    /// Returns the data that a patch stands for, or `None` if the sender must send the data itself.
+    async fn expand_portion(
+        &self,
+        delivery: &Delivery<'_>,
+        version: &Version,
+        portion: Portion,
+        delta: &Delta,
+        patch: Option<Body>,
+    ) -> Option<Body> {
+        let size_bytes = match portion {
+            Portion::Whole => version.birth.as_ref()?.sent_bytes(),
+            Portion::Piece { piece_bytes, number, .. } => {
+                let range = PieceLayout::of_version(version, piece_bytes)?.range(number)?;
+                range.end - range.start
+            }
+            Portion::Assemble { .. } => return None,
+        };
+        self.expand(delivery, delta, patch?, size_bytes).await
+    }
+
     async fn take_whole(
         &self,
         delivery: &Delivery<'_>,
@@ -184,19 +248,42 @@ impl SiteReceiver {
         Ok(self.ack_applied(delivery.bucket, &version, applied).await)
     }
 
-    /// Stores one chunk of a large version, durably before the acknowledgement. Clients do not see it.
+    /// Stores one chunk of a large version or of a segment, durably before the acknowledgement. Clients do not see it.
     async fn take_chunk(
         &self,
-        target: &str,
+        delivery: &Delivery<'_>,
         version: &Version,
         piece_bytes: u64,
         (number, crc64nvme): (u32, u64),
+        of_segment: Option<&Extension>,
         body: Option<Body>,
     ) -> Result<Ack, Error> {
         let (chunks, layout) = self.layout(version, piece_bytes)?;
         let Some(body) = body else { return Ok(Ack::NeedsBody) };
-        chunks.put_piece(target, version.id, layout, number, crc64nvme, body).await?;
+        let (target, id) = (delivery.target, version.id);
+        match of_segment {
+            Some(&Extension { is_early, .. }) => {
+                let sender = delivery.link.to_string();
+                chunks.put_segment_piece(target, &sender, id, layout, number, crc64nvme, is_early, body).await?;
+            }
+            None => chunks.put_piece(target, id, layout, number, crc64nvme, body).await?,
+        }
         Ok(Ack::Applied)
+    }
+
+    /// Applies a version whose data is in the chunks of the sender's segments, if all of those are here.
+    async fn assemble_segments(
+        &self,
+        delivery: &Delivery<'_>,
+        version: Version,
+        segments: Vec<Segment>,
+        traceparent: Option<String>,
+    ) -> Result<Ack, Error> {
+        let (store, sender) = (self.segment_store()?, delivery.link.to_string());
+        match store.apply_segments(delivery.target, &sender, version.clone(), segments, traceparent).await? {
+            Applied::NeedsBody => Ok(Ack::NeedsPieces { held: Vec::new() }),
+            applied => Ok(self.ack_applied(delivery.bucket, &version, applied).await),
+        }
     }
 
     /// Applies a large version if all of its chunks are here, or answers with those that are.

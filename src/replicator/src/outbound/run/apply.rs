@@ -28,7 +28,7 @@ impl RunningLink<'_> {
         if matches!(input, LinkInput::Read(_) | LinkInput::DataLost(_) | LinkInput::Command(Some(Command::Alter(_)))) {
             self.idle.wake();
         }
-        if !matches!(input, LinkInput::Measured(_)) {
+        if !matches!(input, LinkInput::Measured(_) | LinkInput::EarlyChunks) {
             self.end_sleep();
         }
 
@@ -41,13 +41,14 @@ impl RunningLink<'_> {
             LinkInput::Landed(landed) => self.on_push_finished(landed)?,
             LinkInput::Order(input) => self.apply_order(input)?,
             LinkInput::Recorded { seq, result } => self.checkpoint_recorded(seq, result)?,
-            LinkInput::Reported => return Ok(()),
+            LinkInput::Reported | LinkInput::EarlyChunks => return Ok(()),
             LinkInput::Read(read) => self.feed_read(read),
             LinkInput::Surveyed(surveyed) => self.on_backfill_read(surveyed),
             LinkInput::Counted(size) => Event::Counted { versions: size.versions, objects: size.objects },
             LinkInput::FarEnd => {
                 // Pushes over the old connection will never be answered.
                 self.under_way.flights = FuturesUnordered::new();
+                self.restart_early_chunks();
                 self.connection_event()
             }
             LinkInput::DestinationGone => return Err(Ended::Drained),

@@ -30,6 +30,8 @@ pub(super) enum LinkInput {
     Recorded { seq: u64, result: Result<(), journal::Error> },
     /// The store answered a report of the link's progress.
     Reported,
+    /// The sender of early chunks has ended, or may have to start.
+    EarlyChunks,
     /// A read of the change feed finished.
     Read(FeedRead),
     /// A backfill read finished.
@@ -71,6 +73,8 @@ pub(super) struct UnderWay {
     pub backfill_read: Option<BoxFuture<'static, Result<Surveyed, BackfillError>>>,
     /// The request in progress that counts the bucket's versions.
     pub counting: Option<BoxFuture<'static, BucketSize>>,
+    /// The sender of early chunks, while it has work.
+    pub early: Option<BoxFuture<'static, ()>>,
     /// When the link's timer fires next, in Unix milliseconds.
     pub wake_at: Option<u64>,
 }
@@ -80,7 +84,9 @@ impl RunningLink<'_> {
     /// that all reported values are consistent.
     pub(super) async fn next(&mut self) -> LinkInput {
         let (route, is_idle) = (self.route.clone(), self.idle.kept.is_some());
-        let UnderWay { reading, flights, recording, reporting, backfill_read, counting, wake_at } = &mut self.under_way;
+        let UnderWay { reading, flights, recording, reporting, backfill_read, counting, early, wake_at } =
+            &mut self.under_way;
+        let is_sending_early = early.is_some();
         tokio::select! {
             () = route.claim.lost(), if !is_idle => return LinkInput::LeaseLost,
             () = route.claim.revoked(), if is_idle => return LinkInput::LeaseLost,
@@ -91,6 +97,8 @@ impl RunningLink<'_> {
             input = self.order.next() => return LinkInput::Order(input),
             (seq, result) = wait(recording) => return LinkInput::Recorded { seq, result },
             () = wait(reporting) => return LinkInput::Reported,
+            () = wait(early) => return LinkInput::EarlyChunks,
+            () = route.limits.early.changed(), if !is_sending_early => return LinkInput::EarlyChunks,
             read = wait(reading) => return LinkInput::Read(read),
             surveyed = wait(backfill_read) => return LinkInput::Surveyed(surveyed),
             size = wait(counting) => return LinkInput::Counted(size),
@@ -124,14 +132,15 @@ impl UnderWay {
     /// is in the journal, so an operation that was paused while it used the journal would block the measurement forever.
     /// So would a request of `order` for which the store is loading its before-images.
     async fn keep_running_during<T>(&mut self, mut work: impl Future<Output = T> + Unpin, order: &mut Order) -> T {
-        let UnderWay { reading, flights, recording, reporting, backfill_read, counting, .. } = self;
+        let UnderWay { reading, flights, recording, reporting, backfill_read, counting, early, .. } = self;
         let mut others = std::pin::pin!(async {
             tokio::join!(
                 finish(reading),
                 finish(recording),
                 finish(reporting),
                 finish(backfill_read),
-                finish(counting)
+                finish(counting),
+                finish(early)
             );
             std::future::pending::<()>().await
         });

@@ -11,7 +11,7 @@ use super::next::UnderWay;
 use super::ordered::Order;
 use super::perform::Brought;
 use super::progress::ProgressReports;
-use super::{Command, Ended, Ending, LastErrors, Place, RunningLink, begin, mass_delete, recreated, removal};
+use super::{Command, Ended, Ending, LastErrors, Place, RunningLink, begin, early, mass_delete, recreated, removal};
 use crate::outbound::activity::{BucketWatch, Mode};
 use crate::outbound::refill::{LinkLosses, Refill};
 use crate::outbound::resources::SiteResources;
@@ -157,6 +157,9 @@ impl Owner {
         gauges.set(|metrics| metrics.disown(labels));
         if let Ended::Fenced { highest } = ended {
             *epoch_min = highest + 1;
+        }
+        if matches!(ended, Ended::Removed | Ended::BucketGone) {
+            Box::pin(early::discard(&ran, &self.path.far_end)).await;
         }
         match Box::pin(release(&shared, labels, &self.path.far_end, &ran.id, &ran.claim, ended)).await {
             Next::Stop => None,

@@ -1,16 +1,19 @@
 //! Sends one version to a peer site: reads it from the local store, sends it over the peer connection, and converts the
 //! response into a result for the link. Normal replication and repairs both use it.
 mod chunks;
+pub(crate) mod early;
 pub(crate) mod erasure;
 mod shared_bucket;
 mod unreadable;
 
 use super::claim::LinkClaim;
+use super::delta::{Deltas, Tried, Unit};
 use super::limits::LinkLimits;
 use super::losses::LinkLosses;
 use super::open_reads::with_permit;
 use super::order::Passage;
 use crate::outbound::namesakes::CheckedLink;
+use chunks::ChunkedPush;
 use isthmus_backend::external::Problem;
 use isthmus_backend::recovery_window::{RecoverableData, source_id};
 use isthmus_backend::source::Source;
@@ -25,7 +28,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage_model::version::{Version, VersionId, VersionKind};
+use storage_model::version::{Birth, Version, VersionId, VersionKind};
 use tokio::sync::{Notify, watch};
 
 /// How long a read of the change feed waits before the link checks that its bucket still exists. By then the read has
@@ -186,6 +189,21 @@ impl Route {
         traceparent: Option<String>,
         passage: Passage,
     ) -> Pushed {
+        let pushed = self.transfer(connection, settings, version, traceparent, passage).await;
+        if has_data(version) && matches!(pushed, Pushed::Done(Outcome::Applied | Outcome::AlreadyPresent)) {
+            self.limits.deltas.note_delivered(version);
+        }
+        pushed
+    }
+
+    async fn transfer(
+        &self,
+        connection: &Connection,
+        settings: &Settings,
+        version: &Version,
+        traceparent: Option<String>,
+        passage: Passage,
+    ) -> Pushed {
         let live_id = version.is_live().then(|| source_id(version));
         let Some(mut version) = to_send(settings, version) else { return Pushed::Done(Outcome::Superseded) };
         if !version.purges.is_empty()
@@ -194,22 +212,7 @@ impl Route {
             return pushed;
         }
         let turn = self.limits.copies.turn(&version).await;
-        if let Some(namesakes) = &self.limits.namesakes
-            && !self.limits.clearance.as_ref().is_some_and(|it| it.applies(&self.id, &self.bucket))
-            && let Err(failure) = Box::pin(namesakes.clear(self.to_check(), connection)).await
-        {
-            return Pushed::Failed(failure);
-        }
-        if let Some(courier) = &self.limits.courier
-            && let Err(failure) = Box::pin(courier.clear(connection, &self.bucket, &self.peer_bucket)).await
-        {
-            // A member may have yet to create a shared bucket. Its report says so, and that does not count as an attempt.
-            if let Some(clearance) = &self.limits.clearance
-                && clearance.applies(&self.id, &self.bucket)
-                && !Box::pin(clearance.wait(&self.id, &self.bucket)).await
-            {
-                return Pushed::Failed(Failure::PeerGone);
-            }
+        if let Err(failure) = self.clear_bucket(connection).await {
             return Pushed::Failed(failure);
         }
         if let Some(clearance) = &self.limits.clearance
@@ -218,8 +221,7 @@ impl Route {
         {
             return pushed;
         }
-        let has_bytes = version.is_live()
-            && version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::Object && b.size_bytes > 0);
+        let has_bytes = has_data(&version);
         let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
         // The link may have read the change before an erasure. Otherwise, reading its data finds that out.
         let needs_no_data = turn.may_refer(0..size) || (!has_bytes && version.has_description());
@@ -235,9 +237,12 @@ impl Route {
                 return answered.map_or_else(push_error, push_result);
             }
         }
-        let mut body = None;
-        if let Some(whole) = has_bytes.then(|| self.in_chunks(connection, &version, passage)).flatten() {
-            return whole.push(&version, &turn, traceparent, settings).await;
+        if has_bytes && self.may_go_in_chunks(&version, size) {
+            let (version, turn, traceparent) = (&version, &turn, &traceparent);
+            let chunked = ChunkedPush { route: self, connection, settings, version, turn, traceparent, passage };
+            if let Some(pushed) = Box::pin(chunked.push()).await {
+                return pushed;
+            }
         }
         turn.release_sources();
         let written_at = version.birth.as_ref().map_or(0, |birth| birth.order.hlc.millis());
@@ -248,6 +253,8 @@ impl Route {
                 return answered.map_or_else(push_error, push_result);
             }
         }
+        let mut body = None;
+        let waiting = self.limits.early.note_waiting(if has_bytes { size } else { 0 });
         // This comes before the permit to read, as for chunked transfers, so that neither waits for the other.
         let _flight = self.limits.take_off().await;
         if has_bytes {
@@ -255,7 +262,7 @@ impl Route {
             let _reading = connection.reading();
             let live = self.source.read_version(&self.bucket, &version.key, version.id);
             match self.live_or_kept(&version, 0..size, live).await {
-                Ok(bytes) => body = Some(with_permit(bytes, permit)),
+                Ok(bytes) => body = Some((bytes, permit)),
                 Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) if settings.commit_order => {
                     return self.dropped();
                 }
@@ -281,14 +288,73 @@ impl Route {
                 Err(e) => return Pushed::Failed(Failure::Retryable(local_store_error(&e))),
             }
         }
-        let size = if body.is_some() { version.birth.as_ref().map_or(0, |b| b.sent_bytes()) } else { 0 };
-        if size > INLINE_BYTES_MAX {
-            body = body.map(|body| self.limits.pace(body));
-        } else {
-            self.limits.pass(HEAD_BYTES + size).await;
+
+        let is_large = size > INLINE_BYTES_MAX || Deltas::may_apply(size);
+        if let Some((body, permit)) = body.take_if(|_| is_large) {
+            let template = || Outgoing {
+                traceparent: traceparent.clone(),
+                ..self.outgoing(version.clone(), settings.forward_all)
+            };
+            let unit = Unit { object: &version, is_draft: false, offset: 0, size_bytes: size, settings };
+            let answered =
+                Box::pin(self.send_body(connection, &template, body, unit, (permit, waiting), passage)).await;
+            return answered.map_or_else(push_error, push_result);
         }
+
+        self.limits.pass(HEAD_BYTES + if body.is_some() { size } else { 0 }).await;
+        let body = body.map(|(body, permit)| with_permit(body, (permit, waiting)));
         let outgoing = Outgoing { body, traceparent, ..self.outgoing(version, settings.forward_all) };
         connection.push_in(outgoing, passage.slot(), passage.priority).await.map_or_else(push_error, push_result)
+    }
+
+    /// Sends the data of a version or of a chunk, as a delta if that pays. `permits` are kept while the data is in memory.
+    async fn send_body(
+        &self,
+        connection: &Connection,
+        template: &(dyn Fn() -> Outgoing + Sync),
+        mut body: Body,
+        unit: Unit<'_>,
+        permits: impl Send + 'static,
+        passage: Passage,
+    ) -> Result<Ack, Error> {
+        let size_bytes = unit.size_bytes;
+        body = with_permit(body, permits);
+        if Deltas::may_apply(size_bytes) {
+            match Box::pin(self.try_delta(connection, template, body, unit, passage)).await {
+                Tried::Answered(answered) => return answered,
+                Tried::Plain(same) => body = same,
+            }
+        }
+
+        // The connection reads a small body at once, and holds shared credit meanwhile.
+        if size_bytes > INLINE_BYTES_MAX {
+            body = self.limits.pace(body);
+        } else {
+            self.limits.pass(HEAD_BYTES + size_bytes).await;
+        }
+        let outgoing = Outgoing { body: Some(body), ..template() };
+        connection.push_in(outgoing, passage.slot(), passage.priority).await
+    }
+
+    /// Returns once the two buckets may be connected, and the peer enforces the restrictions of the local one.
+    async fn clear_bucket(&self, connection: &Connection) -> Result<(), Failure> {
+        let shared = || self.limits.clearance.as_ref().filter(|it| it.applies(&self.id, &self.bucket));
+        if let Some(namesakes) = &self.limits.namesakes
+            && shared().is_none()
+        {
+            Box::pin(namesakes.clear(self.to_check(), connection)).await?;
+        }
+
+        let Some(courier) = &self.limits.courier else { return Ok(()) };
+        let cleared = Box::pin(courier.clear(connection, &self.bucket, &self.peer_bucket)).await;
+        // A member may have yet to create a shared bucket. Its report says so, and that does not count as an attempt.
+        if cleared.is_err()
+            && let Some(clearance) = shared()
+            && !Box::pin(clearance.wait(&self.id, &self.bucket)).await
+        {
+            return Err(Failure::PeerGone);
+        }
+        cleared
     }
 
     /// Waits until the destination has said that it can undo permanent deletes. The error does not count as an attempt. Once the
@@ -355,8 +421,16 @@ impl Route {
             portion: Portion::Whole,
             traceparent: None,
             relayed,
+            extension: None,
+            on_sent: self.limits.on_sent(),
         }
     }
+}
+
+/// Whether a record describes an object whose data is sent with it.
+fn has_data(version: &Version) -> bool {
+    let is_filled_object = |birth: &Birth| birth.kind == VersionKind::Object && birth.size_bytes > 0;
+    version.is_live() && version.birth.as_ref().is_some_and(is_filled_object)
 }
 
 /// Converts the error of a transfer that got no acknowledgement into its result.

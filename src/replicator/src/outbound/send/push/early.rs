@@ -1,0 +1,237 @@
+//! Sends the chunks of open writes to a peer site in the link's spare time, and has the peer delete those that no version
+//! needs. The link's ledger decides about both.
+use super::chunks::{is_gone, read_chunk, record_of};
+use super::{Route, link_name};
+use crate::outbound::send::delta::Unit;
+use crate::outbound::send::early::ledger::{CleanUp, Landing, delivered_through};
+use crate::outbound::send::early::{IN_FLIGHT_MAX, InFlight, LinkUploads};
+use crate::outbound::send::order::Passage;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use isthmus_backend::OpenWrite;
+use isthmus_link::{Settings, includes, to_send};
+use isthmus_peer::client::{Connection, Error};
+use isthmus_peer::{Ack, Extension, Outgoing, Portion};
+use isthmus_report::LinkReport;
+use isthmus_report::cause::DestinationCause;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use storage_model::version::VersionId;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// The pause after an error, and the longer one after the peer has said that it does not take early chunks.
+const PAUSE: Duration = Duration::from_secs(2);
+const REFUSED_PAUSE: Duration = Duration::from_secs(30);
+/// How often a clean-up that is not due yet looks at the link's progress.
+const RECHECK_AFTER: Duration = Duration::from_millis(500);
+/// How old the link's report may get while chunks are sent.
+const REPORT_AGE_MAX_MILLIS: u64 = 1_000;
+
+/// Sends the early chunks of one link. The link drops it when its settings or its connection change, or when it is held.
+pub(crate) struct EarlySender {
+    pub route: Arc<Route>,
+    pub uploads: Arc<LinkUploads>,
+    pub connection: Arc<Connection>,
+    pub settings: Arc<Settings>,
+    pub report: watch::Receiver<LinkReport>,
+}
+
+/// The result of one of the sender's operations. A duration is the pause that must follow.
+enum Finished {
+    Turn(OwnedSemaphorePermit),
+    Chunk(Duration),
+    CleanUp(Duration),
+}
+
+impl EarlySender {
+    /// Runs until there is nothing to send or to clean up. Cancel-safe.
+    pub async fn run(self) {
+        let uploads = &*self.uploads;
+        self.route.learn_held(&self.connection, uploads, false).await;
+        uploads.acknowledged_bytes.store(0, Ordering::Relaxed);
+
+        let mut work: FuturesUnordered<BoxFuture<'_, Finished>> = FuturesUnordered::new();
+        let (mut awaits_turn, mut is_cleaning) = (false, false);
+        let (mut paused_until, mut paced_until) = (Instant::now(), Instant::now());
+        loop {
+            uploads.take_update();
+            let delivered = self.delivered_through();
+            let clean_up = if is_cleaning { CleanUp::Nothing } else { uploads.ledger.lock().clean_up(delivered) };
+            let has_leftovers = clean_up != CleanUp::Nothing;
+            match clean_up {
+                CleanUp::Retain(ids) if paused_until <= Instant::now() => {
+                    is_cleaning = true;
+                    work.push(self.retain(ids, delivered).map(Finished::CleanUp).boxed());
+                }
+                CleanUp::After(time) => self.measure_after(time),
+                CleanUp::Retain(_) | CleanUp::Nothing => {}
+            }
+
+            // A clean-up would delete the chunks of a write that was opened after its list was made.
+            let may_begin = !is_cleaning && !awaits_turn && work.len() < IN_FLIGHT_MAX;
+            let not_before = paused_until.max(paced_until);
+            if may_begin && self.has_chunk() {
+                awaits_turn = true;
+                work.push(self.turn(not_before).map(Finished::Turn).boxed());
+            }
+            if work.is_empty() && !has_leftovers && not_before <= Instant::now() {
+                return;
+            }
+
+            let finished = tokio::select! {
+                Some(finished) = work.next() => finished,
+                () = uploads.changed() => continue,
+                () = sleep(RECHECK_AFTER) => continue,
+            };
+            let now = Instant::now();
+            match finished {
+                Finished::Turn(permit) => {
+                    awaits_turn = false;
+                    if !is_cleaning
+                        && paused_until <= now
+                        && let Some(chunk) = uploads.begin(|write| self.wants(write))
+                    {
+                        paced_until = now + self.time_at_destination_limit(&chunk);
+                        work.push(self.send(chunk, permit).map(Finished::Chunk).boxed());
+                    }
+                }
+                Finished::Chunk(pause) => {
+                    paused_until = paused_until.max(now + pause);
+                    // An idle link would count the bytes that it has sent only when the upload completes.
+                    let is_outdated =
+                        self.report.borrow().measured_at + REPORT_AGE_MAX_MILLIS <= uploads.clock.now_millis();
+                    if is_outdated {
+                        self.route.measure.notify_one();
+                    }
+                }
+                Finished::CleanUp(pause) => {
+                    is_cleaning = false;
+                    paused_until = paused_until.max(now + pause);
+                }
+            }
+        }
+    }
+
+    /// Whether the link would send the object that a write is to become.
+    fn wants(&self, write: &OpenWrite) -> bool {
+        write.bucket_id == self.route.id.bucket && includes(&self.settings, &write.draft)
+    }
+
+    fn has_chunk(&self) -> bool {
+        self.uploads.ledger.lock().next_chunk(|write| self.wants(write)).is_some()
+    }
+
+    async fn turn(&self, not_before: Instant) -> OwnedSemaphorePermit {
+        if not_before > Instant::now() {
+            sleep_until(not_before).await;
+        }
+        self.uploads.spare_time.turn(|| self.route.limits.reached().is_some()).await
+    }
+
+    /// Returns how long a chunk, and the acknowledged data since the previous one, take at the destination's own bandwidth
+    /// limit. The link's state machine enforces that limit, but it sees only versions.
+    fn time_at_destination_limit(&self, chunk: &InFlight<'_>) -> Duration {
+        let Some(rate) = self.settings.bandwidth else { return Duration::ZERO };
+        let chunk_bytes = chunk.write.segment.range(chunk.number).map_or(0, |range| range.end - range.start);
+        let bytes = chunk_bytes + self.uploads.acknowledged_bytes.swap(0, Ordering::Relaxed);
+        Duration::from_millis(bytes.saturating_mul(1000) / rate.max(1))
+    }
+
+    /// Sends a chunk, and returns the pause that must follow. A failure is not the link's: the version may never exist.
+    async fn send(&self, mut chunk: InFlight<'_>, permit: OwnedSemaphorePermit) -> Duration {
+        if !self.is_cleared().await {
+            return PAUSE;
+        }
+
+        let answer = self.push(&chunk.write, chunk.number, permit).await;
+        let (landing, pause) = match &answer {
+            Ok(Ack::Applied) => (Landing::Stored, Duration::ZERO),
+            Ok(Ack::Refused(_)) => (Landing::Refused, REFUSED_PAUSE),
+            Ok(Ack::Retry { why, .. }) if DestinationCause::of_message(&why.message).is_some() => {
+                (Landing::Failed, REFUSED_PAUSE)
+            }
+            Err(Error::Body(error)) if is_gone(error) => (Landing::Unavailable, Duration::ZERO),
+            Ok(_) | Err(_) => (Landing::Failed, PAUSE),
+        };
+        if landing != Landing::Stored {
+            tracing::debug!(bucket = self.route.bucket, ?answer, "An early chunk was not stored at the peer.");
+        }
+        chunk.landing = landing;
+        drop(chunk);
+        pause
+    }
+
+    /// Waits for everything that a version of the bucket would wait for. Returns whether data may be sent.
+    async fn is_cleared(&self) -> bool {
+        let route = &*self.route;
+        if route.clear_bucket(&self.connection).await.is_err() {
+            return false;
+        }
+        match &route.limits.clearance {
+            Some(clearance) if clearance.applies(&route.id, &route.bucket) => {
+                clearance.wait(&route.id, &route.bucket).await
+            }
+            _ => true,
+        }
+    }
+
+    async fn push(&self, write: &OpenWrite, number: u32, permit: OwnedSemaphorePermit) -> Result<Ack, Error> {
+        let (route, segment) = (&*self.route, write.segment);
+        let range = segment.range(number).expect("the ledger chooses only chunks within the segment");
+        let size_bytes = range.end - range.start;
+        let draft = to_send(&self.settings, &write.draft).filter(|draft| draft.birth.is_some());
+        let (Some(draft), Some(pieces)) = (draft, route.store.pieces()) else {
+            return Err(Error::Body(std::io::Error::other(isthmus_backend::Error::NoSuchVersion)));
+        };
+
+        let open = || pieces.read_open(&route.bucket, segment.id, number);
+        let (body, crc64nvme) = read_chunk(size_bytes, open).await.map_err(Error::Body)?;
+        let template = || Outgoing {
+            portion: Portion::Piece { piece_bytes: segment.piece_bytes, number, crc64nvme },
+            extension: Some(Box::new(Extension { of_segment: true, is_early: true, ..Extension::default() })),
+            ..route.outgoing(record_of(&draft, segment), self.settings.forward_all)
+        };
+        let offset = write.offset + range.start;
+        let unit = Unit { object: &write.draft, is_draft: true, offset, size_bytes, settings: &self.settings };
+        route.send_body(&self.connection, &template, body, unit, permit, Passage::BULK).await
+    }
+
+    fn delivered_through(&self) -> u64 {
+        let report = self.report.borrow();
+        delivered_through(report.measured_at, report.backlog_versions, report.parked_versions, report.oldest_pending)
+    }
+
+    /// Has the link measure its backlog once `time` has passed, which an idle link would not do for a long time.
+    fn measure_after(&self, time: u64) {
+        let is_outdated = self.report.borrow().measured_at < time;
+        if is_outdated && self.uploads.clock.now_millis() >= time {
+            self.route.measure.notify_one();
+        }
+    }
+
+    /// Has the peer delete the link's other segments, and returns the pause that must follow.
+    async fn retain(&self, ids: Vec<VersionId>, delivered_through: u64) -> Duration {
+        if !self.route.retain_segments(&self.connection, ids).await {
+            return PAUSE;
+        }
+        self.uploads.ledger.lock().cleaned_up(delivered_through);
+        Duration::ZERO
+    }
+}
+
+impl Route {
+    /// Has the peer delete the chunks of all of this link's segments but `ids`. Returns whether it has.
+    pub(crate) async fn retain_segments(&self, connection: &Connection, ids: Vec<VersionId>) -> bool {
+        let link = link_name(&self.id);
+        let error = match connection.held_segments(&link, self.claim.epoch, &self.peer_bucket, Some(ids)).await {
+            Ok(Ok(_)) => return true,
+            Ok(Err(why)) => why.to_string(),
+            Err(error) => error.to_string(),
+        };
+        tracing::debug!(bucket = self.bucket, error, "Cannot delete the early chunks of ended uploads at the peer.");
+        false
+    }
+}
