@@ -6,7 +6,7 @@ mod written;
 pub use crate::metadata::bucket::earlier_settings::{Revival, SettingChange};
 pub use crate::metadata::bucket::past::{EarlierTags, Entry, Past, Stored, Timing, incarnation_at, source_id};
 pub use crate::metadata::bucket::peer_clocks::RemoteClock;
-pub use crate::request::read::history::{HistoryPage, HistoryQuery, Position, WITH_KEPT};
+pub use crate::request::read::history::{HistoryPage, HistoryQuery, Position, UNTIERED, WITH_KEPT};
 pub(crate) use message::Stage;
 pub use message::{
     BucketSpace, Counted, Erase, EraseStep, Erased, Free, FreeOld, FreeWritten, Freed, FreedOld, Incarnation,

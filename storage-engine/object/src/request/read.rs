@@ -265,10 +265,15 @@ impl Reader {
         id: VersionId,
         range: Range<u64>,
     ) -> Result<Body, Error> {
-        let opened = match bucket.strip_suffix(history::WITH_KEPT) {
+        let untiered = bucket.strip_suffix(history::UNTIERED);
+        let opened = match untiered.or(bucket.strip_suffix(history::WITH_KEPT)) {
             Some(name) => Box::pin(self.open_recoverable(name, key, id)).await?,
             None => self.read_version(bucket, key, id).await?,
         };
+        if untiered.is_some() && opened.cold.is_some() {
+            return Err(Error::NoSuchVersion);
+        }
+
         let size = opened.version().birth.as_ref().map_or(0, |b| b.sent_bytes());
         if range.start > range.end || range.end > size {
             return Err(Error::Invalid(format!(

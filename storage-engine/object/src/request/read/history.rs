@@ -27,6 +27,8 @@ const SPARSE_KEYS: usize = 16;
 const PAGE_BYTES: usize = 1 << 20;
 /// The suffix of a bucket name with which a range read asks for a live or kept version by its source ID.
 pub const WITH_KEPT: &str = "@recoverable";
+/// Like [`WITH_KEPT`], but a version whose data is in a storage tier counts as missing.
+pub const UNTIERED: &str = "@untiered";
 
 /// Asks for one page of a history.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
