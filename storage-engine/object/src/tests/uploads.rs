@@ -10,7 +10,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::ManualClock;
-use storage_core::feed::delivery::Selection;
+use storage_core::feed::delivery::{Guarantees, Selection};
 use storage_core::seal::CustomerKey;
 use storage_model::version::{Encryption, Origin};
 use storage_protocol::early::{CHUNK_BYTES, OpenWrite, OpenWrites, Segment, WritesQuery};
@@ -333,6 +333,32 @@ async fn a_put_that_is_refused_or_breaks_off_ends() {
     assert!(put.task.await.is_err());
     source.assert_ended(&cancelled).await;
     assert_ne!(refused.id, cancelled.id);
+}
+
+#[tokio::test]
+async fn a_conditional_put_is_left_out_if_another_site_decides_it() {
+    for (deciding_site, is_listed) in [("ams", false), ("fra", true)] {
+        let source = Source::new().await;
+        let deciding_site = Some(deciding_site.to_owned());
+        let guarantees = Some(Guarantees { site: "ams".into(), deciding_site, ..Guarantees::default() });
+        let all = BTreeMap::from([("bucket".to_owned(), vec![Destination { guarantees, ..Destination::default() }])]);
+        source.objects.feed.save_destinations(&all, async { Ok(()) }).await.unwrap();
+        source.poll(None, 0).await;
+
+        // The write whose body is read first would also be listed first.
+        let conditions = Conditions { if_none_match: Some("*".into()), ..Conditions::default() };
+        let (conditional, _) = source.slow_put(NewObject { conditions, tags: pairs("if"), ..NewObject::default() });
+        while !conditional.body.is_empty() {
+            assert!(!conditional.task.is_finished());
+            tokio::task::yield_now().await;
+        }
+        let (plain, _) = source.slow_put(NewObject::default());
+        source.until_ready().await;
+
+        assert_eq!(source.listed().await.iter().any(|write| write.draft.tags.is_some()), is_listed);
+        conditional.task.abort();
+        plain.task.abort();
+    }
 }
 
 #[tokio::test]

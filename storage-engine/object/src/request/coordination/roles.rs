@@ -103,6 +103,21 @@ impl Coordinator {
         Ok(loaded.role.durable.term.as_ref().map(|term| term.site.clone()))
     }
 
+    /// Whether a conditional write of `key` would now be sent to another site. Unlike that write, this claims no role and
+    /// waits for no peer.
+    pub(crate) async fn would_forward(&self, bucket: &str, key: &str) -> Result<bool, Error> {
+        let policy = self.conditional_policy(bucket).await?;
+        let Some(scope) = policy.and_then(|policy| policy.any_scope_of(key)) else { return Ok(false) };
+
+        let loaded = self.hold_role(&scope).await?;
+        let would_claim = scope.is_automatic() && loaded.role.needs_claim(&self.members(&scope));
+        if would_claim || self.may_decide(&scope, &loaded) {
+            return Ok(false);
+        }
+        let site = loaded.role.durable.term.as_ref().map_or(scope.named.as_str(), |term| term.site.as_str());
+        Ok(site != self.system.origin.as_str())
+    }
+
     /// Whether this site decides the conditional writes of a scope at the moment.
     pub(super) async fn is_deciding(&self, scope: &Scope) -> Result<bool, Error> {
         let loaded = self.hold_role(scope).await?;

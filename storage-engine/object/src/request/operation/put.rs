@@ -145,6 +145,7 @@ impl Operations {
         if let Some(size_bytes) = declared_bytes
             && size_bytes > CHUNK_BYTES
             && copied.sources().next().is_none()
+            && !Box::pin(self.is_sent_whole(&bucket, key, &conditions)).await
         {
             let encryption = encryption.as_ref();
             let write = NewWrite { bucket: &bucket, key, metadata: &metadata, tags: &tags, encryption, part: None };
@@ -202,6 +203,11 @@ impl Operations {
         drop(open_write);
         debug_assert!(version.birth.is_some() && version.key == key, "a PUT creates a version of its key");
         Ok(WrittenVersion { version, versioned: bucket.versioning != Versioning::Unversioned })
+    }
+
+    /// Whether the data of a write may go to a deciding site with the request, so that its early chunks would be wasted.
+    async fn is_sent_whole(&self, bucket: &Bucket, key: &str, conditions: &Conditions) -> bool {
+        conditions.are_set() && self.coordinator.would_forward(&bucket.name, key).await.unwrap_or(true)
     }
 
     /// Commits a client's object or delete marker, and waits for the other sites that the bucket's rules require.
