@@ -3,12 +3,16 @@ use super::encryption::with_keys;
 use super::repair::bytes;
 use super::*;
 use crate::early::{Assembly, Held, HeldQuery, Segment};
+use crate::metadata::system::document::DocumentContent;
 use crate::publication::{Poll, Slot, Stage, Ticket};
-use crate::request::replica::pieces::erase_pieces;
+use crate::request::replica::pieces::{clean_pieces, erase_pieces};
 use std::assert_matches;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
+use storage_core::clock::ManualClock;
 use storage_drive::{Space, entropy};
-use storage_model::version::Encryption;
+use storage_model::version::{Encryption, Origin};
 
 const MIB: usize = 1 << 20;
 const WEST: &str = "west";
@@ -265,6 +269,28 @@ async fn segments_are_erased_by_key_and_forgotten_by_age() {
     assert!(held(&there, "east", None).await.is_empty());
 }
 
+#[tokio::test]
+async fn the_assembly_of_a_running_attempt_outlives_that_of_a_failed_one() {
+    let clock = Arc::new(ManualClock::at(1_800_000_000_000));
+    let drives = Set::new().drives.into_iter().map(|drive| drive as Arc<dyn Drive>).collect();
+    let there = Objects::new(drives, 2, clock.clone(), Origin::new("here"));
+    there.buckets.create_bucket("bucket", Versioning::Enabled).await.unwrap();
+    let bucket = there.buckets.bucket_to_read("bucket").await.unwrap().id;
+    let prefix = format!("piece/{}/{}/", bucket.0.as_simple(), segment(1).id);
+    let fields = BTreeMap::from([("applied".to_owned(), "yes".to_owned())]);
+    let assembly = DocumentContent { fields, ..DocumentContent::default() };
+    there.system.put_document(&format!("{prefix}3000000000"), &assembly).await.unwrap();
+
+    clock.set(there.now_millis() + 11 * 60_000);
+    there.system.put_document(&format!("{prefix}4000000000"), &assembly).await.unwrap();
+    clean_pieces(&there.system, &BTreeSet::from([bucket])).await.unwrap();
+    assert_eq!(there.system.documents(&prefix).await.unwrap().len(), 2);
+
+    clock.set(there.now_millis() + 11 * 60_000);
+    clean_pieces(&there.system, &BTreeSet::from([bucket])).await.unwrap();
+    assert!(there.system.documents(&prefix).await.unwrap().is_empty());
+}
+
 /// Sends early chunks of 1 MiB until one is refused, and returns how many were stored.
 async fn fill(there: &Objects) -> u32 {
     let (segment, chunk) = (segment(20 * MIB), bytes(MIB));
@@ -296,13 +322,18 @@ async fn early_chunks_leave_most_of_the_free_space_to_committed_versions() {
     for drive in &set.drives {
         let (_, total_bytes) = storage_drive::disk::Disk::space(drive.disk()).unwrap();
         let reserve_bytes = total_bytes - Space::from((total_bytes, total_bytes)).room_bytes();
-        drive.disk().set_free(Some(reserve_bytes + 16 * MIB as u64));
+        drive.disk().set_free(Some(reserve_bytes + 24 * MIB as u64));
     }
     let there = set.start();
+    let free_bytes = || there.sets.in_use()[0].capacity().measure().free_bytes;
+    let before = free_bytes();
 
-    // Two data shards give 32 MiB.
-    let stored = fill(&there).await;
-    assert!((4..=11).contains(&stored), "{stored}");
+    // The limit is a quarter. It rises to a third while the store uses a measurement from before the chunks, and falls by what
+    // else the drives have written.
+    let stored = u64::from(fill(&there).await) * MIB as u64;
+    let after = free_bytes();
+    assert!(stored > 0 && stored <= before / 3 + MIB as u64, "{stored} of {before} bytes");
+    assert!(stored + MIB as u64 > (after + stored) / 4, "only {stored} bytes, although {after} are free");
 
     let (segment, chunk) = (segment(MIB), bytes(MIB));
     let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &chunk);

@@ -253,7 +253,9 @@ pub(crate) async fn clean_pieces(system: &SystemObjects, buckets: &BTreeSet<Buck
     let before = system.sets.clock.now_millis().saturating_sub(APPLY_MILLIS_MAX);
     let is_over = |pieces: &[SystemDocument]| {
         let has_bucket = segment_of(&pieces[0]).is_none_or(|(bucket, _)| buckets.contains(&bucket));
-        !has_bucket || pieces.iter().any(|piece| is_applied(piece) && piece.order.hlc.millis() < before)
+        // An attempt that failed long ago says nothing about a later one, whose commit may still be running.
+        let last_attempt = pieces.iter().filter(|piece| is_applied(piece)).map(|piece| piece.order.hlc.millis()).max();
+        !has_bucket || last_attempt.is_some_and(|millis| millis < before)
     };
     delete_chunks_where(system, PREFIX, &is_over).await.map(drop)
 }
