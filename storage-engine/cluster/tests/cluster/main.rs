@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod direct;
+mod early;
 mod failures;
 mod forwarding;
 mod low_parity;
