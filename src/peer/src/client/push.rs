@@ -293,6 +293,7 @@ impl Shared {
         let mut buffer = BytesMut::new();
         let mut more = true;
         while more || !buffer.is_empty() {
+            let mut is_reading = false;
             while more && buffer.len() < size {
                 let _waiting = self.meter.enter(Stage::Read);
                 // A limit gets back what compression saves only once the frame is sent, so data that it has let pass must not
@@ -301,29 +302,55 @@ impl Shared {
                     && transfer.compression == Compression::Plain
                     && transfer.is_bandwidth_limited();
                 let next = if may_send_partial { body.next().now_or_never() } else { Some(body.next().await) };
-                let Some(next) = next else { break };
-                match next {
-                    Some(chunk) => buffer.extend_from_slice(&chunk.map_err(Error::Body)?),
-                    None => more = false,
-                }
+                let Some(next) = next else {
+                    is_reading = true;
+                    break;
+                };
+                more = append(&mut buffer, next)?;
             }
+
             let piece = buffer.split_to(size.min(buffer.len())).freeze();
             if piece.is_empty() {
                 break;
             }
-            let body_bytes = piece.len();
-            let frame = Frame { stream, message: Message::Data(piece) };
-            let frame = frame.encode().expect("a chunk is smaller than the frame limit");
-            let of_stream = self.spend_credit(window, credit_cost(&frame)).await?;
-            let cost = if planted::has(Planted::CreditIgnored) { 0 } else { credit_cost(&frame) };
-            let of_connection = self.spend_credit(&self.flow.credit, cost).await?;
-            let (frame, room) = self.prepare(frame, body_bytes, transfer).await?;
-            of_stream.forget();
-            of_connection.forget();
-            self.outbox.data(frame, room);
+            let sending = self.send_data(stream, window, piece, transfer);
+            if is_reading {
+                // A read that has begun may have its turn at a limit that other peers share, so it must not wait for this one.
+                let ((), next) = tokio::try_join!(sending, body.next().map(Ok::<_, Error>))?;
+                more = append(&mut buffer, next)?;
+            } else {
+                sending.await?;
+            }
         }
         Ok(())
     }
+
+    async fn send_data(
+        &self,
+        stream: u32,
+        window: &Arc<Semaphore>,
+        piece: Bytes,
+        transfer: &Transfer,
+    ) -> Result<(), Error> {
+        let body_bytes = piece.len();
+        let frame = Frame { stream, message: Message::Data(piece) };
+        let frame = frame.encode().expect("a chunk is smaller than the frame limit");
+        let of_stream = self.spend_credit(window, credit_cost(&frame)).await?;
+        let cost = if planted::has(Planted::CreditIgnored) { 0 } else { credit_cost(&frame) };
+        let of_connection = self.spend_credit(&self.flow.credit, cost).await?;
+        let (frame, room) = self.prepare(frame, body_bytes, transfer).await?;
+        of_stream.forget();
+        of_connection.forget();
+        self.outbox.data(frame, room);
+        Ok(())
+    }
+}
+
+/// Appends what a body has yielded, and returns whether it may yield more.
+fn append(buffer: &mut BytesMut, next: Option<std::io::Result<Bytes>>) -> Result<bool, Error> {
+    let Some(chunk) = next else { return Ok(false) };
+    buffer.extend_from_slice(&chunk.map_err(Error::Body)?);
+    Ok(true)
 }
 
 /// Completes a frame with a body of exactly `size` bytes.
