@@ -168,6 +168,7 @@ impl RunningLink<'_> {
     /// Runs the link without moving it into the future, which would hold it twice.
     async fn run_in_place(&mut self) -> Ended {
         self.order.reset();
+        self.route.limits.note_destination_limit(self.settings.bandwidth);
         self.restart_early_chunks();
         let connection = self.connection_event();
         self.step(connection);
@@ -255,6 +256,7 @@ impl RunningLink<'_> {
         if settings != *self.settings {
             self.restart_early_chunks();
         }
+        self.route.limits.note_destination_limit(settings.bandwidth);
         self.settings = Arc::new(settings.clone());
         Event::RuleAltered(settings)
     }

@@ -13,7 +13,6 @@ use ledger::{Landing, Ledger};
 use parking_lot::Mutex;
 use spare_time::{SpareTime, Waiting};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use storage_core::clock::Clock;
 use storage_model::version::VersionId;
 use tokio::sync::Notify;
@@ -38,9 +37,7 @@ impl Early {
 
     /// Counts acknowledged data as waiting for the network until the result is dropped.
     pub(crate) fn note_waiting(&self, bytes: u64) -> Option<Waiting> {
-        let uploads = self.uploads()?;
-        uploads.acknowledged_bytes.fetch_add(bytes, Ordering::Relaxed);
-        Some(uploads.spare_time.note_waiting(bytes))
+        Some(self.uploads()?.spare_time.note_waiting(bytes))
     }
 
     /// Waits until the link may have early chunks to send or to clean up. Cancel-safe.
@@ -59,8 +56,6 @@ pub(crate) struct LinkUploads {
     pub clock: Arc<dyn Clock>,
     /// The connection, the link name and the epoch under which the peer has last listed its chunks.
     pub asked: tokio::sync::Mutex<Option<(ConnectionId, String, u64)>>,
-    /// The bytes of acknowledged data that the link has begun to send since this was last reset.
-    pub acknowledged_bytes: AtomicU64,
     signal: Signal,
     landed: Notify,
 }
@@ -73,6 +68,12 @@ pub(crate) struct InFlight<'a> {
     pub landing: Landing,
 }
 
+impl InFlight<'_> {
+    pub fn size_bytes(&self) -> u64 {
+        self.write.segment.range(self.number).map_or(0, |range| range.end - range.start)
+    }
+}
+
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         self.uploads.ledger.lock().land(self.write.segment.id, self.number, self.landing);
@@ -82,8 +83,8 @@ impl Drop for InFlight<'_> {
 
 impl LinkUploads {
     fn new(spare_time: Arc<SpareTime>, clock: Arc<dyn Clock>) -> Self {
-        let (ledger, asked, acknowledged_bytes, signal, landed) = Default::default();
-        LinkUploads { ledger, spare_time, clock, asked, acknowledged_bytes, signal, landed }
+        let (ledger, asked, signal, landed) = Default::default();
+        LinkUploads { ledger, spare_time, clock, asked, signal, landed }
     }
 
     /// Changes the ledger, and wakes the link.

@@ -1,6 +1,7 @@
 //! Enforces the limits that links share: bandwidth per rule, per peer and per site, and the site's number of versions
 //! in flight. A body is charged in small chunks as it is read, so a large object does not block other transfers for
-//! long, and what compression saves is refunded, so that the limits count the bytes on the wire. `outbound/links.rs` sets the limits from the resources.
+//! long, and what compression saves is refunded, so that the limits count the bytes on the wire. `outbound/links.rs` sets
+//! the limits from the resources.
 use super::copy_order::CopyOrder;
 use super::delta::Deltas;
 use super::early::Early;
@@ -145,8 +146,12 @@ pub struct LinkLimits {
     pub(crate) order: Arc<LinkOrder>,
     pub deltas: Deltas,
     pub early: Early,
-    /// The bytes of object data that the link has sent, after compression and deltas.
+    /// The bytes of object data that the link has sent since its last measurement, after compression and deltas.
     pub wire_bytes: Arc<AtomicU64>,
+    /// Settles the frames of the link's versions.
+    pub(super) account: Arc<Account>,
+    /// Whether the data is bulk, whatever the class of its rule.
+    yields: bool,
     /// Holds versions back until the peer has the settings of their bucket.
     pub(crate) clearance: Option<Arc<Clearance>>,
     /// Holds versions back until the peer enforces the restrictions of their bucket.
@@ -160,23 +165,48 @@ pub struct LinkLimits {
 }
 
 /// Settles a link's frames with its bandwidth limits.
-struct Account {
+pub(super) struct Account {
     limits: [Arc<Limit>; 3],
     wire_bytes: Arc<AtomicU64>,
+    /// Takes the refunds for the destination's own limit. The link's state machine charges that limit, and only for versions.
+    copies: Option<Arc<CopyOrder>>,
+    /// Whether there is such a limit. It delays the next version instead of this one, so it always counts as reached.
+    has_destination_limit: AtomicBool,
+    sent_bytes: AtomicU64,
+}
+
+impl Account {
+    /// Returns the wire bytes that this account has settled since the last call.
+    pub fn take_sent_bytes(&self) -> u64 {
+        self.sent_bytes.swap(0, Ordering::Relaxed)
+    }
+
+    /// Returns a new account with the same limits, for an early chunk.
+    pub fn for_early_chunk(&self) -> Arc<Account> {
+        let (limits, wire_bytes) = (self.limits.clone(), self.wire_bytes.clone());
+        let has_destination_limit = AtomicBool::new(self.has_destination_limit.load(Ordering::Relaxed));
+        Arc::new(Account { limits, wire_bytes, copies: None, has_destination_limit, sent_bytes: AtomicU64::new(0) })
+    }
 }
 
 impl Accounting for Account {
     fn sent(&self, plain_bytes: u64, wire_bytes: u64) {
         self.wire_bytes.fetch_add(wire_bytes, Ordering::Relaxed);
-        if wire_bytes != plain_bytes {
-            for limit in &self.limits {
-                limit.bucket.lock().settle(limit.now_micros(), plain_bytes, wire_bytes);
-            }
+        self.sent_bytes.fetch_add(wire_bytes, Ordering::Relaxed);
+        if wire_bytes == plain_bytes {
+            return;
+        }
+
+        for limit in &self.limits {
+            limit.bucket.lock().settle(limit.now_micros(), plain_bytes, wire_bytes);
+        }
+        if let Some(copies) = &self.copies {
+            copies.saved_bytes.fetch_add(plain_bytes.saturating_sub(wire_bytes), Ordering::Relaxed);
         }
     }
 
     fn is_limited(&self) -> bool {
-        self.limits.iter().any(|limit| limit.is_reached())
+        self.has_destination_limit.load(Ordering::Relaxed) || self.limits.iter().any(|limit| limit.is_reached())
     }
 }
 
@@ -211,13 +241,27 @@ impl SiteLimits {
     /// The limits that apply to the link of a rule to a peer.
     pub fn of(&self, rule: &str, peer: &str) -> LinkLimits {
         let rule = self.rules.lock().entry(rule.into()).or_default().clone();
-        LinkLimits { rule, ..self.of_peer(peer) }
+        self.of_link(rule, peer)
     }
 
     /// The limits that apply to bulk data for a peer that belongs to no rule.
     pub(crate) fn of_peer(&self, peer: &str) -> LinkLimits {
         let rule = Arc::new(RuleLimits { limit: Arc::default(), is_bulk: true.into() });
+        self.of_link(rule, peer)
+    }
+
+    fn of_link(&self, rule: Arc<RuleLimits>, peer: &str) -> LinkLimits {
         let peer = self.peers.lock().entry(peer.into()).or_default().clone();
+        let copies = Arc::<CopyOrder>::default();
+        let wire_bytes = Arc::<AtomicU64>::default();
+        let account = Account {
+            limits: [&rule.limit, &peer, &self.site].map(Arc::clone),
+            wire_bytes: wire_bytes.clone(),
+            copies: Some(copies.clone()),
+            has_destination_limit: AtomicBool::new(false),
+            sent_bytes: AtomicU64::new(0),
+        };
+
         LinkLimits {
             rule,
             peer,
@@ -225,11 +269,13 @@ impl SiteLimits {
             flights: self.flights.clone(),
             waited: Arc::default(),
             open_reads: Arc::default(),
-            copies: Arc::default(),
+            copies,
             order: Arc::default(),
             deltas: self.deltas.for_link(),
             early: Early::default(),
-            wire_bytes: Arc::default(),
+            wire_bytes,
+            account: Arc::new(account),
+            yields: false,
             clearance: None,
             courier: None,
             namesakes: None,
@@ -263,7 +309,12 @@ impl JobLimit {
 
 impl LinkLimits {
     fn class(&self) -> Class {
-        if self.rule.is_bulk.load(Ordering::Relaxed) { Class::Bulk } else { Class::Interactive }
+        if self.yields || self.rule.is_bulk.load(Ordering::Relaxed) { Class::Bulk } else { Class::Interactive }
+    }
+
+    /// Returns the same limits for data that no client has been told is stored, and that must let versions go first.
+    pub(super) fn yielding(&self) -> LinkLimits {
+        LinkLimits { yields: true, advance_turn: Arc::default(), ..self.clone() }
     }
 
     /// The total seconds that versions have waited for each of [`LIMITS`] since the last call.
@@ -285,14 +336,18 @@ impl LinkLimits {
 
     /// Whether a bandwidth limit delays the link now.
     pub fn is_bandwidth_limited(&self) -> bool {
-        [&self.rule.limit, &self.peer, &self.site].iter().any(|limit| limit.is_reached())
+        self.account.is_limited()
+    }
+
+    /// Records the limit that the link's state machine enforces, under which saving bytes always pays.
+    pub(crate) fn note_destination_limit(&self, bytes_per_second: Option<u64>) {
+        self.account.has_destination_limit.store(bytes_per_second.is_some(), Ordering::Relaxed);
     }
 
     /// Returns the value for [`Outgoing::on_sent`](isthmus_peer::Outgoing::on_sent). It refunds what compression saves, so the body
     /// must be charged with [`LinkLimits::pace`] or [`LinkLimits::pass`].
     pub fn on_sent(&self) -> Option<OnSent> {
-        let limits = [&self.rule.limit, &self.peer, &self.site].map(Arc::clone);
-        Some(Arc::new(Account { limits, wire_bytes: self.wire_bytes.clone() }))
+        Some(self.account.clone() as OnSent)
     }
 
     fn add_waited(&self, limit: usize, time: Duration) {
@@ -406,6 +461,31 @@ mod tests {
             assert!(wire_bytes() > rate * 100, "{} bytes in two minutes at {rate} B/s", wire_bytes());
             assert!(account.is_limited() && limits.is_bandwidth_limited());
         }
+    }
+
+    #[tokio::test]
+    async fn only_the_savings_of_versions_are_refunded_to_the_destinations_limit() {
+        let limits = two_rules().0;
+        let of_chunk = limits.account.for_early_chunk();
+        limits.on_sent().unwrap().sent(1_000, 100);
+        of_chunk.sent(5_000, 20);
+
+        assert_eq!(limits.copies.take_saved_bytes(), 900);
+        assert_eq!([limits.account.take_sent_bytes(), of_chunk.take_sent_bytes()], [100, 20]);
+        assert_eq!(limits.wire_bytes.load(Ordering::Relaxed), 120);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_version_goes_before_the_early_chunks_of_its_own_link() {
+        let (limits, began) = (two_rules().0, Instant::now());
+        let early_chunk = async |_| limits.yielding().pass(8 << 20).await;
+        let version = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            limits.pass(4 << 20).await;
+            began.elapsed()
+        };
+        let (_, ended) = tokio::join!(futures::future::join_all((0..3).map(early_chunk)), version);
+        assert!(ended < Duration::from_secs(3), "4 MiB at 4 MiB/s ended after {ended:?}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -318,6 +318,9 @@ impl Route {
         passage: Passage,
     ) -> Result<Ack, Error> {
         let size_bytes = unit.size_bytes;
+        let yielding = unit.is_draft.then(|| self.limits.yielding());
+        let limits = yielding.as_ref().unwrap_or(&self.limits);
+
         body = with_permit(body, permits);
         if Deltas::may_apply(size_bytes) {
             match Box::pin(self.try_delta(connection, template, body, unit, passage)).await {
@@ -328,9 +331,9 @@ impl Route {
 
         // The connection reads a small body at once, and holds shared credit meanwhile.
         if size_bytes > INLINE_BYTES_MAX {
-            body = self.limits.pace(body);
+            body = limits.pace(body);
         } else {
-            self.limits.pass(HEAD_BYTES + size_bytes).await;
+            limits.pass(HEAD_BYTES + size_bytes).await;
         }
         let outgoing = Outgoing { body: Some(body), ..template() };
         connection.push_in(outgoing, passage.slot(), passage.priority).await

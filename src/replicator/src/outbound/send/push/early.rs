@@ -5,22 +5,22 @@ use super::{Route, link_name};
 use crate::outbound::send::delta::Unit;
 use crate::outbound::send::early::ledger::{CleanUp, Landing, delivered_through};
 use crate::outbound::send::early::{IN_FLIGHT_MAX, InFlight, LinkUploads};
+use crate::outbound::send::limits::Account;
 use crate::outbound::send::order::Passage;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use isthmus_backend::OpenWrite;
-use isthmus_link::{Settings, includes, to_send};
+use isthmus_link::{Reason, Settings, Why, includes, to_send};
 use isthmus_peer::client::{Connection, Error};
-use isthmus_peer::{Ack, Extension, Outgoing, Portion};
+use isthmus_peer::{Ack, Extension, OnSent, Outgoing, Portion};
 use isthmus_report::LinkReport;
 use isthmus_report::cause::DestinationCause;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage_model::version::VersionId;
 use tokio::sync::{OwnedSemaphorePermit, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 /// The pause after an error, and the longer one after the peer has said that it does not take early chunks.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -39,11 +39,16 @@ pub(crate) struct EarlySender {
     pub report: watch::Receiver<LinkReport>,
 }
 
-/// The result of one of the sender's operations. A duration is the pause that must follow.
+/// The result of one of the sender's operations, with the pause that must follow.
 enum Finished {
     Turn(OwnedSemaphorePermit),
-    Chunk(Duration),
-    CleanUp(Duration),
+    Chunk { pause: Duration, unsent_bytes: u64 },
+    CleanUp { pause: Duration },
+}
+
+/// Whether the peer's reason for not taking a chunk is one that lasts.
+fn is_lasting(why: &Why) -> bool {
+    matches!(why.reason, Reason::Grant | Reason::Drill) || DestinationCause::of_message(&why.message).is_some()
 }
 
 impl EarlySender {
@@ -51,20 +56,22 @@ impl EarlySender {
     pub async fn run(self) {
         let uploads = &*self.uploads;
         self.route.learn_held(&self.connection, uploads, false).await;
-        uploads.acknowledged_bytes.store(0, Ordering::Relaxed);
+        let of_versions = &*self.route.limits.account;
+        of_versions.take_sent_bytes();
 
         let mut work: FuturesUnordered<BoxFuture<'_, Finished>> = FuturesUnordered::new();
         let (mut awaits_turn, mut is_cleaning) = (false, false);
         let (mut paused_until, mut paced_until) = (Instant::now(), Instant::now());
         loop {
             uploads.take_update();
+            let now = Instant::now();
             let delivered = self.delivered_through();
             let clean_up = if is_cleaning { CleanUp::Nothing } else { uploads.ledger.lock().clean_up(delivered) };
             let has_leftovers = clean_up != CleanUp::Nothing;
             match clean_up {
-                CleanUp::Retain(ids) if paused_until <= Instant::now() => {
+                CleanUp::Retain(ids) if paused_until <= now => {
                     is_cleaning = true;
-                    work.push(self.retain(ids, delivered).map(Finished::CleanUp).boxed());
+                    work.push(self.retain(ids, delivered).map(|pause| Finished::CleanUp { pause }).boxed());
                 }
                 CleanUp::After(time) => self.measure_after(time),
                 CleanUp::Retain(_) | CleanUp::Nothing => {}
@@ -73,18 +80,21 @@ impl EarlySender {
             // A clean-up would delete the chunks of a write that was opened after its list was made.
             let may_begin = !is_cleaning && !awaits_turn && work.len() < IN_FLIGHT_MAX;
             let not_before = paused_until.max(paced_until);
-            if may_begin && self.has_chunk() {
+            let is_due = not_before <= now;
+            if may_begin && is_due && self.has_chunk() {
                 awaits_turn = true;
-                work.push(self.turn(not_before).map(Finished::Turn).boxed());
+                let turn = uploads.spare_time.turn(|| self.route.limits.reached().is_some());
+                work.push(turn.map(Finished::Turn).boxed());
             }
-            if work.is_empty() && !has_leftovers && not_before <= Instant::now() {
+            if work.is_empty() && !has_leftovers && is_due {
                 return;
             }
 
+            let recheck_at = if is_due { now + RECHECK_AFTER } else { not_before.min(now + RECHECK_AFTER) };
             let finished = tokio::select! {
                 Some(finished) = work.next() => finished,
                 () = uploads.changed() => continue,
-                () = sleep(RECHECK_AFTER) => continue,
+                () = sleep_until(recheck_at) => continue,
             };
             let now = Instant::now();
             match finished {
@@ -94,12 +104,15 @@ impl EarlySender {
                         && paused_until <= now
                         && let Some(chunk) = uploads.begin(|write| self.wants(write))
                     {
-                        paced_until = now + self.time_at_destination_limit(&chunk);
-                        work.push(self.send(chunk, permit).map(Finished::Chunk).boxed());
+                        let charged_bytes = chunk.size_bytes() + of_versions.take_sent_bytes();
+                        paced_until = now + self.time_at_destination_limit(charged_bytes);
+                        work.push(self.send(chunk, permit).boxed());
                     }
                 }
-                Finished::Chunk(pause) => {
+                Finished::Chunk { pause, unsent_bytes } => {
                     paused_until = paused_until.max(now + pause);
+                    paced_until = paced_until.checked_sub(self.time_at_destination_limit(unsent_bytes)).unwrap_or(now);
+
                     // An idle link would count the bytes that it has sent only when the upload completes.
                     let is_outdated =
                         self.report.borrow().measured_at + REPORT_AGE_MAX_MILLIS <= uploads.clock.now_millis();
@@ -107,7 +120,7 @@ impl EarlySender {
                         self.route.measure.notify_one();
                     }
                 }
-                Finished::CleanUp(pause) => {
+                Finished::CleanUp { pause } => {
                     is_cleaning = false;
                     paused_until = paused_until.max(now + pause);
                 }
@@ -124,35 +137,27 @@ impl EarlySender {
         self.uploads.ledger.lock().next_chunk(|write| self.wants(write)).is_some()
     }
 
-    async fn turn(&self, not_before: Instant) -> OwnedSemaphorePermit {
-        if not_before > Instant::now() {
-            sleep_until(not_before).await;
-        }
-        self.uploads.spare_time.turn(|| self.route.limits.reached().is_some()).await
-    }
-
-    /// Returns how long a chunk, and the acknowledged data since the previous one, take at the destination's own bandwidth
-    /// limit. The link's state machine enforces that limit, but it sees only versions.
-    fn time_at_destination_limit(&self, chunk: &InFlight<'_>) -> Duration {
+    /// Returns how long bytes take at the destination's own bandwidth limit. The link's state machine enforces that limit, but it
+    /// sees only versions, so early chunks get what those leave.
+    fn time_at_destination_limit(&self, bytes: u64) -> Duration {
         let Some(rate) = self.settings.bandwidth else { return Duration::ZERO };
-        let chunk_bytes = chunk.write.segment.range(chunk.number).map_or(0, |range| range.end - range.start);
-        let bytes = chunk_bytes + self.uploads.acknowledged_bytes.swap(0, Ordering::Relaxed);
         Duration::from_millis(bytes.saturating_mul(1000) / rate.max(1))
     }
 
-    /// Sends a chunk, and returns the pause that must follow. A failure is not the link's: the version may never exist.
-    async fn send(&self, mut chunk: InFlight<'_>, permit: OwnedSemaphorePermit) -> Duration {
+    /// Sends a chunk. A failure is not the link's: the version may never exist.
+    async fn send(&self, mut chunk: InFlight<'_>, permit: OwnedSemaphorePermit) -> Finished {
+        let size_bytes = chunk.size_bytes();
         if !self.is_cleared().await {
-            return PAUSE;
+            return Finished::Chunk { pause: PAUSE, unsent_bytes: size_bytes };
         }
 
-        let answer = self.push(&chunk.write, chunk.number, permit).await;
+        let account = self.route.limits.account.for_early_chunk();
+        let answer = self.push(&chunk.write, chunk.number, permit, &account).await;
         let (landing, pause) = match &answer {
             Ok(Ack::Applied) => (Landing::Stored, Duration::ZERO),
             Ok(Ack::Refused(_)) => (Landing::Refused, REFUSED_PAUSE),
-            Ok(Ack::Retry { why, .. }) if DestinationCause::of_message(&why.message).is_some() => {
-                (Landing::Failed, REFUSED_PAUSE)
-            }
+            Ok(Ack::Retry { why, .. }) if is_lasting(why) => (Landing::Failed, REFUSED_PAUSE),
+            Ok(Ack::Fenced { .. } | Ack::ClockAhead { .. }) => (Landing::Failed, REFUSED_PAUSE),
             Err(Error::Body(error)) if is_gone(error) => (Landing::Unavailable, Duration::ZERO),
             Ok(_) | Err(_) => (Landing::Failed, PAUSE),
         };
@@ -161,7 +166,7 @@ impl EarlySender {
         }
         chunk.landing = landing;
         drop(chunk);
-        pause
+        Finished::Chunk { pause, unsent_bytes: size_bytes.saturating_sub(account.take_sent_bytes()) }
     }
 
     /// Waits for everything that a version of the bucket would wait for. Returns whether data may be sent.
@@ -178,7 +183,13 @@ impl EarlySender {
         }
     }
 
-    async fn push(&self, write: &OpenWrite, number: u32, permit: OwnedSemaphorePermit) -> Result<Ack, Error> {
+    async fn push(
+        &self,
+        write: &OpenWrite,
+        number: u32,
+        permit: OwnedSemaphorePermit,
+        account: &Arc<Account>,
+    ) -> Result<Ack, Error> {
         let (route, segment) = (&*self.route, write.segment);
         let range = segment.range(number).expect("the ledger chooses only chunks within the segment");
         let size_bytes = range.end - range.start;
@@ -192,6 +203,7 @@ impl EarlySender {
         let template = || Outgoing {
             portion: Portion::Piece { piece_bytes: segment.piece_bytes, number, crc64nvme },
             extension: Some(Box::new(Extension { of_segment: true, is_early: true, ..Extension::default() })),
+            on_sent: Some(account.clone() as OnSent),
             ..route.outgoing(record_of(&draft, segment), self.settings.forward_all)
         };
         let offset = write.offset + range.start;
@@ -214,8 +226,12 @@ impl EarlySender {
 
     /// Has the peer delete the link's other segments, and returns the pause that must follow.
     async fn retain(&self, ids: Vec<VersionId>, delivered_through: u64) -> Duration {
-        if !self.route.retain_segments(&self.connection, ids).await {
-            return PAUSE;
+        match self.route.retain_segments(&self.connection, ids).await {
+            Ok(()) => {}
+            // Without a grant, no repetition can succeed. The peer lists what is left once there is one again.
+            Err(why) if why.reason == Reason::Grant => *self.uploads.asked.lock().await = None,
+            Err(why) if is_lasting(&why) => return REFUSED_PAUSE,
+            Err(_) => return PAUSE,
         }
         self.uploads.ledger.lock().cleaned_up(delivered_through);
         Duration::ZERO
@@ -223,15 +239,15 @@ impl EarlySender {
 }
 
 impl Route {
-    /// Has the peer delete the chunks of all of this link's segments but `ids`. Returns whether it has.
-    pub(crate) async fn retain_segments(&self, connection: &Connection, ids: Vec<VersionId>) -> bool {
+    /// Has the peer delete the chunks of all of this link's segments but `ids`.
+    pub(crate) async fn retain_segments(&self, connection: &Connection, ids: Vec<VersionId>) -> Result<(), Why> {
         let link = link_name(&self.id);
-        let error = match connection.held_segments(&link, self.claim.epoch, &self.peer_bucket, Some(ids)).await {
-            Ok(Ok(_)) => return true,
-            Ok(Err(why)) => why.to_string(),
-            Err(error) => error.to_string(),
+        let why = match connection.held_segments(&link, self.claim.epoch, &self.peer_bucket, Some(ids)).await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(why)) => why,
+            Err(error) => Why::new(Reason::Unavailable, error.to_string()),
         };
-        tracing::debug!(bucket = self.bucket, error, "Cannot delete the early chunks of ended uploads at the peer.");
-        false
+        tracing::debug!(bucket = self.bucket, error = %why, "Cannot delete the early chunks of ended uploads at the peer.");
+        Err(why)
     }
 }
