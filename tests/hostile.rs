@@ -3,14 +3,16 @@
 use bytes::Bytes;
 use futures::StreamExt;
 use isthmus_backend::bundled::BundledStore;
+use isthmus_backend::early::CHUNK_BYTES;
 use isthmus_journal::Journal;
+use isthmus_link::Reason;
 use isthmus_peer::KnownPeer;
 use isthmus_peer::client::{Connection, Dial, PeerClient, Target};
 use isthmus_peer::frame::bucket::BucketAsk;
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use isthmus_peer::frame::reconcile::Answer;
 use isthmus_peer::server::{Counters, Server, Settings};
-use isthmus_peer::{Ack, Outgoing};
+use isthmus_peer::{Ack, Extension, Outgoing, Portion};
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::SiteReport;
@@ -344,6 +346,55 @@ async fn every_lie_of_a_peer_is_refused_counted_and_invisible() {
         held += 2;
     }
     assert_eq!(world.counters.connections.load(Ordering::Relaxed), 1, "all over one connection");
+}
+
+/// Turns a version into the only chunk of an upload that is still open.
+fn as_early_chunk(mut outgoing: Outgoing) -> Outgoing {
+    let crc64nvme = birth(&mut outgoing).crc64nvme;
+    outgoing.portion = Portion::Piece { piece_bytes: CHUNK_BYTES, number: 0, crc64nvme };
+    outgoing.extension = Some(Box::new(Extension { of_segment: true, is_early: true, ..Extension::default() }));
+    outgoing
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_early_chunk_needs_the_grant_and_the_epoch_that_its_version_needs() {
+    let world = World::new().await;
+    let line = world.connect().await;
+    let honest = as_early_chunk(world.honest().await);
+    let held = vec![(honest.version.id, vec![0])];
+    assert_eq!(line.push(honest).await.unwrap(), Ack::Applied);
+
+    let is_about_the_sender = |lie: &Lie| matches!(lie.3, "grant" | "epoch" | "clock_ahead");
+    for (lie, tell, answer, counted) in LIES.into_iter().filter(is_about_the_sender) {
+        let mut chunk = as_early_chunk(world.honest().await);
+        tell(&mut chunk);
+        assert_eq!(word(&line.push(chunk).await.unwrap()), answer, "{lie}");
+        assert_eq!(world.refused(counted), 0, "{lie} is counted, although there is no version");
+        assert_eq!(line.held_segments("rule/bucket", 7, "logs", None).await.unwrap().unwrap(), held, "{lie}");
+    }
+    assert_eq!(world.held().await, 0, "clients see no chunk");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_present_owner_of_a_granted_link_deletes_its_early_chunks() {
+    let world = World::new().await;
+    let line = world.connect().await;
+    let chunk = as_early_chunk(world.honest().await);
+    let held = vec![(chunk.version.id, vec![0])];
+    assert_eq!(line.push(chunk).await.unwrap(), Ack::Applied);
+    let ask = async |link: &str, epoch: u64, bucket: &str, retain: Option<Vec<VersionId>>| {
+        line.held_segments(link, epoch, bucket, retain).await.unwrap().map_err(|why| why.reason)
+    };
+
+    for retain in [None, Some(Vec::new())] {
+        assert_eq!(ask("rule/bucket", 7, "secret", retain).await, Err(Reason::Grant));
+    }
+    assert_eq!(ask("rule/bucket", 6, "logs", Some(Vec::new())).await, Err(Reason::Unavailable));
+    assert_eq!(ask("another-rule/bucket", 7, "logs", Some(Vec::new())).await, Ok(Vec::new()));
+    assert_eq!(ask("rule/bucket", 7, "logs", None).await, Ok(held));
+
+    assert_eq!(ask("rule/bucket", 8, "logs", Some(Vec::new())).await, Ok(Vec::new()));
+    assert_eq!(ask("rule/bucket", 8, "logs", None).await, Ok(Vec::new()));
 }
 
 const CORS: &str = "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod>\

@@ -6,12 +6,16 @@ use crate::harness::fleet::shape::{Shape, Way};
 use crate::harness::fleet::{BUCKET, Fleet};
 use crate::wait;
 use aws_sdk_s3::presigning::PresigningConfig;
-use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart, ServerSideEncryption};
+use aws_sdk_s3::types::{
+    CompletedMultipartUpload, CompletedPart, DefaultRetention, ObjectLockConfiguration, ObjectLockEnabled,
+    ObjectLockMode, ObjectLockRetentionMode, ObjectLockRule, ServerSideEncryption,
+};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use test_support::data::logs;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -68,7 +72,10 @@ impl Upload {
     }
 
     async fn put(&mut self, s3: &S3, number: i32, mark: &str) {
-        let data = marked(mark, PART_BYTES);
+        self.put_data(s3, number, marked(mark, PART_BYTES)).await;
+    }
+
+    async fn put_data(&mut self, s3: &S3, number: i32, data: Bytes) {
         let request = s3.client.upload_part().bucket(BUCKET).key(self.key).upload_id(&self.id).part_number(number);
         let etag = request.body(data.clone().into()).send().await.unwrap().e_tag;
         self.parts.insert(number, (CompletedPart::builder().part_number(number).set_e_tag(etag).build(), data));
@@ -317,4 +324,97 @@ async fn a_synchronous_completion_waits_only_for_the_record() {
     let sent = carried(&fleet) - before;
     assert_eq!(fleet.sites[1].s3().read("backup", &id).await.unwrap(), hash);
     assert!(sent < RECORD_BYTES_MAX, "the completion sent {sent} bytes");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn each_of_two_peers_gets_the_parts_once_and_deletes_those_of_an_abort() {
+    let fleet = Fleet::start(&["ams", "fra", "waw"], 1).await;
+    fleet.drained(TIMEOUT).await;
+    let (s3, peers) = (fleet.sites[0].s3(), &fleet.sites[1..]);
+    let carried_in_all = || fleet.proxies.iter().map(|proxy| proxy.carried() as usize).sum::<usize>();
+    let before = carried_in_all();
+
+    let mut kept = Upload::begin(&s3, "kept", None).await;
+    let mut aborted = Upload::begin(&s3, "aborted", None).await;
+    for (upload, mark) in [(&mut kept, "the kept part"), (&mut aborted, "the aborted part")] {
+        upload.put(&s3, 1, mark).await;
+        wait::until(mark, async || peers.iter().all(|peer| has_mark(peer, mark))).await;
+    }
+    s3.client.abort_multipart_upload().bucket(BUCKET).key("aborted").upload_id(&aborted.id).send().await.unwrap();
+    let is_deleted = async || !peers.iter().any(|peer| has_mark(peer, "the aborted part"));
+    wait::until_within("both peers delete the aborted part", TIMEOUT, is_deleted).await;
+
+    let (id, hash) = kept.complete(&s3).await;
+    fleet.drained(TIMEOUT).await;
+    for peer in peers {
+        assert_eq!(peer.s3().read("kept", &id).await.unwrap(), hash, "{}", peer.name);
+    }
+    let sent = carried_in_all() - before;
+    assert!(sent < 4 * PART_BYTES + 2 * MIB, "{sent} bytes were sent");
+    fleet.no_alarm();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn object_lock_protects_the_completed_version_but_not_the_parts_of_an_abort() {
+    let fleet = start(|_| ()).await;
+    // A link is suspended while only its source has Object Lock.
+    for site in fleet.sites.iter().rev() {
+        let retention = DefaultRetention::builder().mode(ObjectLockRetentionMode::Compliance).days(1).build();
+        let rule = ObjectLockRule::builder().default_retention(retention).build();
+        let lock = ObjectLockConfiguration::builder().object_lock_enabled(ObjectLockEnabled::Enabled).rule(rule);
+        let request = site.s3().client.put_object_lock_configuration().bucket(BUCKET);
+        request.object_lock_configuration(lock.build()).send().await.unwrap();
+    }
+    let (s3, peer) = (fleet.sites[0].s3(), &fleet.sites[1]);
+
+    let mut locked = Upload::begin(&s3, "locked", None).await;
+    locked.put_until_crossed(&fleet, 1, "the locked part").await;
+    let sent = locked.complete_and_check(&fleet).await;
+    assert!(sent < RECORD_BYTES_MAX, "the completion sent {sent} bytes");
+
+    let mut aborted = Upload::begin(&s3, "aborted", None).await;
+    aborted.put(&s3, 1, "the aborted part").await;
+    wait::until("the peer stores the part", async || has_mark(peer, "the aborted part")).await;
+    s3.client.abort_multipart_upload().bucket(BUCKET).key("aborted").upload_id(&aborted.id).send().await.unwrap();
+    wait::until_within("the peer deletes the part", TIMEOUT, async || !has_mark(peer, "the aborted part")).await;
+
+    let client = peer.s3().client;
+    let head = client.head_object().bucket(BUCKET).key("locked").send().await.unwrap();
+    assert_eq!(head.object_lock_mode(), Some(&ObjectLockMode::Compliance));
+    let id = head.version_id().unwrap();
+    assert!(client.delete_object().bucket(BUCKET).key("locked").version_id(id).send().await.is_err());
+    assert_eq!(peer.s3().read("locked", id).await.unwrap(), sha256(&marked("the locked part", PART_BYTES)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_destinations_limit_counts_the_wire_bytes_of_versions_and_of_parts() {
+    /// At their full size, the last of the versions and the last of the parts would each wait for at least this long.
+    const UNCOMPRESSED: Duration = Duration::from_secs(40);
+    let shape = Shape { ways: vec![Way { from: 0, to: 1, prefix: "" }], relays: false };
+    let fleet = Fleet::write_as(&["ams", "fra"], 1, shape).await;
+    fleet.sites[0].edit("rules/rule.yaml", "{peer: fra}", "{peer: fra, bandwidthLimit: 256Ki}");
+    for site in &fleet.sites {
+        site.start().await;
+    }
+    fleet.drained(TIMEOUT).await;
+    let s3 = fleet.sites[0].s3();
+
+    let began = Instant::now();
+    for number in 0..21 {
+        s3.put(&format!("log-{number}"), logs(MIB / 2)).await.unwrap();
+    }
+    fleet.drained(TIMEOUT).await;
+    assert!(began.elapsed() < UNCOMPRESSED / 2, "the versions took {:?}", began.elapsed());
+
+    let began = Instant::now();
+    let mut upload = Upload::begin(&s3, "backup", None).await;
+    for (number, mark) in [(1, "the first part"), (2, "the second part"), (3, "the last part")] {
+        upload.put_data(&s3, number, [mark.as_bytes(), &logs(PART_BYTES)[..]].concat().into()).await;
+    }
+    wait::until_within("the last part crosses", TIMEOUT, async || has_mark(&fleet.sites[1], "the last part")).await;
+    assert!(began.elapsed() < UNCOMPRESSED / 2, "the parts took {:?}", began.elapsed());
+    upload.complete_and_check(&fleet).await;
 }
