@@ -34,8 +34,9 @@ impl SiteReceiver {
     /// Lists the chunks that this site holds for a peer's link, after deleting those that the link no longer needs.
     pub(super) async fn answer_held(&self, site: &str, peer: &str, ask: HeldAsk) -> Result<Held, Why> {
         let HeldAsk { link, epoch, bucket, retain } = ask;
+        // A sender gives up its clean-up if it has no grant, but a suspension passes.
         if self.is_suspended(peer) {
-            return Err(Why::new(Reason::Grant, Refusal::Suspended.to_string()));
+            return Err(unavailable(Refusal::Suspended));
         }
         let doc = self.peer_for(peer, &bucket).await.map_err(unavailable)?;
         if doc.is_none_or(|doc| doc.inbound.is_empty()) {
