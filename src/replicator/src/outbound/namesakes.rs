@@ -3,7 +3,7 @@
 //! A link first asks its own store, which is enough if the bucket was empty or is known to be related. Otherwise it asks the peer
 //! before it sends anything, because only the peer knows whether it sends the same keys back.
 use super::offers::{Ends, Offers, failure_of};
-use isthmus_backend::Error;
+use crate::error::is_unknown_request;
 use isthmus_drill::is_canary;
 use isthmus_journal::LinkId;
 use isthmus_link::Failure;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage_core::restrictions::Prefixes;
-use storage_core::shared_buckets::past::{Past, Relation, UNKNOWN_TO_STORE};
+use storage_core::shared_buckets::past::{Past, Relation};
 use storage_core::shared_buckets::{Request, Response};
 use tokio::time::{Instant, sleep};
 
@@ -54,7 +54,7 @@ async fn ask_store(offers: &Offers, request: Request) -> Result<Response, CallEr
     };
     match store.share_buckets(request).await {
         Ok(response) => response.ok_or(CallError::Unsupported),
-        Err(Error::Invalid(why)) if why.contains(UNKNOWN_TO_STORE) => Err(CallError::Unsupported),
+        Err(error) if is_unknown_request(&error, "past") => Err(CallError::Unsupported),
         Err(error) => Err(CallError::Unavailable(format!("cannot read or save the bucket's past: {error}"))),
     }
 }

@@ -3,8 +3,6 @@
 use super::sample::Sample;
 use serde::{Deserialize, Serialize};
 
-/// How a store of release 0.4.0 refuses a question about the past. Its error has no code that tells this from other causes.
-pub const UNKNOWN_TO_STORE: &str = "unknown variant `past`";
 /// How far the clocks of a store's nodes may differ before the age of a version counts as unknown.
 const SKEW_MAX_MILLIS: u64 = 1_000;
 

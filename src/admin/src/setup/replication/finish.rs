@@ -3,6 +3,7 @@ use super::Replication;
 use super::relay::Relays;
 use crate::setup::error::Error;
 use crate::setup::site_replication::SiteRequest;
+use isthmus_replicator::error::is_unknown_request;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -64,13 +65,10 @@ impl Replication<'_> {
     /// Ends the lengths that a bucket's window has from peers. A store of release 0.4.0 has none, and cannot decode the request.
     pub(in crate::setup) async fn clear_lengths(self, bucket: &str) -> Result<(), Error> {
         let Some(store) = &self.local.provisioning else { return Ok(()) };
-        let Err(error) = store.share_buckets(Request::ClearLengths { bucket: bucket.into() }).await else {
-            return Ok(());
-        };
-
-        // A store does not name its release, but only 0.4.0 lacks the operation for gaps.
-        let is_of_0_4_0 = self.local.store.gaps(None).await.is_err_and(|it| isthmus_backend::is_unknown_operation(&it));
-        if is_of_0_4_0 && matches!(error, isthmus_backend::Error::Invalid(_)) { Ok(()) } else { Err(error.into()) }
+        match store.share_buckets(Request::ClearLengths { bucket: bucket.into() }).await {
+            Err(error) if !is_unknown_request(&error, "clear_lengths") => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     async fn ask_about_history(self, request: Request) -> Result<Response, Error> {

@@ -11,9 +11,10 @@ use crate::setup::error::Error;
 use crate::setup::resources::documents::{Mode, RuleChange};
 use isthmus_backend::ProvisionRequest;
 use isthmus_drill::is_canary;
+use isthmus_replicator::error::is_unknown_request;
 use isthmus_rule::site_replication::{is_generated, members_and_class_peers};
 use isthmus_rule::{GRANTS_MAX, Grant, PeerDoc, RULES_MAX};
-use storage_core::shared_buckets::past::{Past, Relation, UNKNOWN_TO_STORE};
+use storage_core::shared_buckets::past::{Past, Relation};
 use storage_core::shared_buckets::sample::Sample;
 use storage_core::shared_buckets::{BucketState, Request, Response};
 use storage_object::bucket::name;
@@ -117,7 +118,7 @@ impl Half<'_> {
         match store.share_buckets(request).await {
             Ok(Some(Response::Past(past))) => Ok(Some(past)),
             Ok(_) => Ok(None),
-            Err(isthmus_backend::Error::Invalid(why)) if why.contains(UNKNOWN_TO_STORE) => Ok(None),
+            Err(error) if is_unknown_request(&error, "past") => Ok(None),
             Err(error) => Err(error.into()),
         }
     }

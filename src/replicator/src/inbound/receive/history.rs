@@ -2,6 +2,7 @@
 //!
 //! A peer may read the past of what it may read now. A member also may after the bucket was deleted at either site.
 use super::SiteReceiver;
+use crate::error::is_unknown_request;
 use crate::inbound::read::lend::PeerReader;
 use crate::monitoring::received::Receipts;
 use crate::operations::restore::history::{OVERVIEW_TOPIC, OWN_SETTINGS_TOPIC, Overview, PAGE_TOPIC};
@@ -76,7 +77,7 @@ async fn page(site: Arc<SiteReceiver>, caller: Caller, mut query: HistoryQuery) 
     let reader = reader(&site, &caller.peer, &query.bucket).await?;
     let clock = match RecoverableData(&*site.store).peer_clock(&caller.site).await {
         // A store of release 0.4.0 knows no offsets.
-        Err(Error::Invalid(_)) => RemoteClock::default(),
+        Err(error) if is_unknown_request(&error, "peer_clock") => RemoteClock::default(),
         clock => clock?,
     };
     loop {

@@ -7,8 +7,9 @@ use super::sender::{Request, Response};
 use super::stall::Stall;
 use super::table::Entry;
 use super::{Receipts, TOPIC};
+use crate::error::is_unknown_request;
+use isthmus_backend::Cursor;
 use isthmus_backend::recovery_window::RecoverableData;
-use isthmus_backend::{Cursor, Error};
 use isthmus_peer::channel::CallError;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -205,11 +206,17 @@ impl Contact {
         let change = self.offset.lock().change(reading);
         if let Some((ahead_millis, since_millis)) = change {
             let data = RecoverableData(&*receipts.store);
-            match timeout(STORE_TIMEOUT, data.note_peer_clock(&self.site, since_millis, ahead_millis)).await {
+            let saved = timeout(STORE_TIMEOUT, data.note_peer_clock(&self.site, since_millis, ahead_millis)).await;
+            let is_settled = match saved {
+                Ok(Ok(())) => true,
                 // An external store and one of release 0.4.0 have no use for it.
-                Ok(Ok(()) | Err(Error::Invalid(_))) => self.offset.lock().ahead_millis = Some(ahead_millis),
-                _ => return,
+                Ok(Err(error)) => receipts.store.external().is_some() || is_unknown_request(&error, "note_peer_clock"),
+                Err(_) => false,
+            };
+            if !is_settled {
+                return;
             }
+            self.offset.lock().ahead_millis = Some(ahead_millis);
         }
         self.offset.lock().measured_at = reading.answered_at;
     }

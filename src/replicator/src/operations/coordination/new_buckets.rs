@@ -1,8 +1,8 @@
 //! Tells the store which peers must answer about a shared bucket before it takes conditional writes, and learns
 //! which buckets refuse them meanwhile.
 use super::Coordination;
+use crate::error::is_unknown_request;
 use crate::sharing::members::Known;
-use isthmus_backend::Error;
 use isthmus_report::capability::Capability;
 use isthmus_report::guarantee::{GuaranteeReport, OptionState};
 use isthmus_report::site_replication::{Allowed, MemberState};
@@ -77,7 +77,8 @@ impl Coordination {
             if is_known && sent.as_ref() != Some(&wanted) {
                 let answer = self.store.coordinate(Request::AwaitPeers { peers: wanted.1.clone() }, None).await;
                 // A store of release 0.4.0 does not know the request.
-                sent = matches!(answer, Ok(_) | Err(Error::Invalid(_))).then_some(wanted);
+                let must_repeat = answer.is_err_and(|error| !is_unknown_request(&error, "AwaitPeers"));
+                sent = (!must_repeat).then_some(wanted);
             }
 
             let waiting = self.read_waiting_buckets().await;

@@ -4,7 +4,7 @@
 use super::key_history::size;
 use super::plan::{Method, Skip, Step, Write};
 use super::site::Site;
-use crate::error::AdminError;
+use crate::error::{AdminError, is_unknown_request};
 use crate::outbound::peer_reads::{body, with_timeout};
 use backon::{ExponentialBuilder, Retryable};
 use isthmus_backend::Error;
@@ -119,7 +119,10 @@ impl Writer {
             let outcome = self.ask_store(key, Some(version), place, hidden, None).await;
 
             // The version may have expired since it was read, and a store of release 0.4.0 refuses the request.
-            let needs_copy = matches!(outcome, Ok(Restored::SourceGone) | Err(Error::Invalid(_)));
+            let needs_copy = match &outcome {
+                Ok(restored) => *restored == Restored::SourceGone,
+                Err(error) => is_unknown_request(error, "Hidden"),
+            };
             if !needs_copy {
                 return outcome;
             }
