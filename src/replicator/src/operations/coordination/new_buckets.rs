@@ -100,8 +100,12 @@ impl Coordination {
             return BTreeSet::new();
         }
 
-        let answer = self.store.coordinate(Request::WaitingBuckets, None).await;
-        let Ok((Reply::WaitingBuckets(mut waiting), _)) = answer else { return BTreeSet::new() };
+        let mut waiting = match self.store.coordinate(Request::WaitingBuckets, None).await {
+            Ok((Reply::WaitingBuckets(waiting), _)) => waiting,
+            // A failure of the store ends no wait, so its last answer stays.
+            _ => self.waiting_buckets.lock().clone(),
+        };
+
         // A bucket may have been deleted since it refused a write.
         waiting.retain(|(bucket, _)| listed.iter().any(|all| all.buckets.get(bucket).is_some_and(is_unanswered)));
         waiting
