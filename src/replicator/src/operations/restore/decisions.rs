@@ -3,7 +3,7 @@ use super::approval::{Loss, Losses};
 use super::archive::Merger;
 use super::history::Keys;
 use super::key_history::{KeyHistory, Times};
-use super::plan::{self, Decision, Pass, Scope, Step};
+use super::plan::{self, Context, Decision, Pass, Scope, Step};
 use super::site::Site;
 use super::write::may_remove_markers;
 use crate::error::AdminError;
@@ -72,7 +72,8 @@ impl Decisions {
             self.losses.add(&loss);
         }
         let now = self.clock.now_millis();
-        Ok(Some((key, plan::decide(&source, target, self.scope, self.pass, now, self.may_remove_markers))))
+        let context = Context { scope: self.scope, pass: self.pass, now, may_remove_markers: self.may_remove_markers };
+        Ok(Some((key, plan::decide(&source, target, context))))
     }
 
     /// Moves on to the next object that the restore takes from clients.

@@ -27,6 +27,17 @@ pub(super) enum Pass {
     Compare { written_at: u64 },
 }
 
+/// What the decision on a key depends on, apart from its history.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Context {
+    pub scope: Scope,
+    pub pass: Pass,
+    /// The present time, in Unix milliseconds.
+    pub now: u64,
+    /// Whether an object that only delete markers hide may come back by their removal.
+    pub may_remove_markers: bool,
+}
+
 /// Why a key is left as it is.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Skip {
@@ -101,28 +112,15 @@ pub(super) struct Decision {
 }
 
 /// Decides on a key. `source` and `target` are the same, unless the restore writes to another bucket.
-pub(super) fn decide(
-    source: &KeyHistory,
-    target: &KeyHistory,
-    scope: Scope,
-    pass: Pass,
-    now: u64,
-    may_remove_markers: bool,
-) -> Decision {
-    let step = step(source, target, scope, pass, now, may_remove_markers);
+pub(super) fn decide(source: &KeyHistory, target: &KeyHistory, context: Context) -> Decision {
+    let step = step(source, target, context);
     let returned = if let Step::Write(write) = &step { write.earlier.len() as u64 } else { 0 };
-    let versions_left_out = if scope == Scope::Deleted { 0 } else { source.missing.len() as u64 - returned };
+    let versions_left_out = if context.scope == Scope::Deleted { 0 } else { source.missing.len() as u64 - returned };
     Decision { step, versions_left_out, is_uncertain: source.is_uncertain }
 }
 
-fn step(
-    source: &KeyHistory,
-    target: &KeyHistory,
-    scope: Scope,
-    pass: Pass,
-    now: u64,
-    may_remove_markers: bool,
-) -> Step {
+fn step(source: &KeyHistory, target: &KeyHistory, context: Context) -> Step {
+    let Context { scope, pass, now, may_remove_markers } = context;
     let before = object(&target.at_start);
     let current = object(&target.current);
     let unchanged = if current.is_some() { Step::Keep } else { Step::Absent };

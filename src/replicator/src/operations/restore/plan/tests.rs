@@ -6,6 +6,7 @@ use storage_object::recovery_window::Stored;
 
 const TIMES: Times = Times { to: 50, began_at: 100 };
 const NOW: u64 = 200;
+const CONTEXT: Context = Context { scope: Scope::Current, pass: Pass::First, now: NOW, may_remove_markers: true };
 
 /// Parses `CONTENT@WRITTEN` or `CONTENT@WRITTEN-REMOVED`. The content `x` is a delete marker, and `lost` has no data.
 /// The suffix `<TIME` makes it a restored copy of the version that was written then.
@@ -90,7 +91,7 @@ fn outcome(history: &KeyHistory, only_undeletes: bool) -> String {
 
 fn outcome_of(history: &KeyHistory, scope: Scope, pass: Pass) -> String {
     let content = |version: Version| version.birth.unwrap().etag;
-    match decide(history, history, scope, pass, NOW, false).step {
+    match decide(history, history, Context { scope, pass, may_remove_markers: false, ..CONTEXT }).step {
         Step::Write(Write { is_done: true, .. }) => "done".into(),
         Step::Write(Write { earlier, source, is_current_right, .. }) => {
             let current = (!is_current_right).then(|| source.map_or("x".into(), content));
@@ -103,7 +104,7 @@ fn outcome_of(history: &KeyHistory, scope: Scope, pass: Pass) -> String {
 /// Returns the write for a key whose markers may be removed.
 #[track_caller]
 fn write_of(history: &KeyHistory, pass: Pass) -> Write {
-    match decide(history, history, Scope::Current, pass, NOW, true).step {
+    match decide(history, history, Context { pass, ..CONTEXT }).step {
         Step::Write(write) => write,
         other => panic!("{other:?}"),
     }
@@ -264,7 +265,7 @@ fn a_second_pass_undoes_only_what_arrived_late() {
 #[test]
 fn the_comparison_finds_what_is_not_as_it_was_but_accepts_a_later_expiry() {
     let differs = |history: KeyHistory| {
-        decide(&history, &history, Scope::Current, Pass::Compare { written_at: 120 }, NOW, true)
+        decide(&history, &history, Context { pass: Pass::Compare { written_at: 120 }, ..CONTEXT })
             .step
             .difference()
             .is_some()
@@ -295,7 +296,7 @@ fn earlier_versions_come_back_once_and_below_the_current_one() {
     }
     assert_eq!(outcome(&fold([entry("a@10-60"), expiry(&entry("a@10"), 20, 20)].into_iter())), "x a");
 
-    let left_out = |scope| decide(&purged, &purged, scope, Pass::First, NOW, true).versions_left_out;
+    let left_out = |scope| decide(&purged, &purged, Context { scope, ..CONTEXT }).versions_left_out;
     assert_eq!([Scope::Current, Scope::Versions].map(left_out), [3, 1]);
 
     // A restore that was interrupted goes on with the versions that are left, wherever its copies sort beside their originals.
