@@ -246,6 +246,8 @@ async fn a_peer_that_was_down_is_erased_when_it_returns_unless_the_wait_was_ende
     let said = fra.run(erase, 1).await;
     fra.put(BUCKET, "ann/last").await;
     let remedy = said.split_once("is gone, run: isthmus ").expect(&said).1.lines().next().unwrap();
+    let refusal = fra.run(&format!("{remedy} --assume-erased zrh"), 64).await;
+    assert!(refusal.contains("waiting for a site \"zrh\"") && !refusal.contains("ASSUMED"), "{refusal}");
     assert_says(&fra.run(remedy, 0).await, &["ASSUMED  ams"]);
     until_finished(fra).await;
     assert_eq!(fra.keys(BUCKET).await, ["ann/last"]);

@@ -123,13 +123,17 @@ impl Args {
             ));
         }
 
+        // A mistyped site is refused before any wait has ended.
+        let sites = BTreeSet::from_iter(self.assume_erased.iter().map(String::as_str));
+        let erasures = call(&self.request.socket, api::LIST_ERASURES).send().await?;
+        let awaited = BTreeSet::from_iter(erasures.iter().flat_map(ErasureReport::awaited).map(|(site, _)| site));
+        if let Some(site) = sites.difference(&awaited).next() {
+            return Err(Error::refused(format!("--assume-erased: no erasure is waiting for a site {site:?}")));
+        }
+
         let mut rows = Vec::new();
-        for site in BTreeSet::from_iter(&self.assume_erased) {
-            let ended =
-                call(&self.request.socket, api::END_ERASURE_WAIT).query(&[("site", site.as_str())]).send().await?;
-            if ended == 0 {
-                return Err(Error::refused(format!("--assume-erased: no erasure is waiting for a site {site:?}")));
-            }
+        for site in sites {
+            let ended = call(&self.request.socket, api::END_ERASURE_WAIT).query(&[("site", site)]).send().await?;
             let message =
                 format!("it was not checked, and counts as erased on your word in {}", output::count(ended, "erasure"));
             if !self.request.output.is_data() {
