@@ -116,7 +116,12 @@ pub(super) async fn follow(site: &Path, erasures: &mut [ErasureReport]) -> Resul
         let request = call(site, api::LIST_ERASURES).query(&[("id", erasures[number].id.as_str())]);
         match request.send().await.map(|mut all| all.pop()) {
             Ok(Some(found)) => (erasures[number], heard_at) = (found, Instant::now()),
-            Ok(None) => return Err(Error::Unknown(anyhow!("the site has lost the job; repeat the command"))),
+            Ok(None) => {
+                return Err(Error::Unknown(anyhow!(
+                    "the site no longer has the job, because it finished a while ago or was lost with the journal; \
+                     to be sure that the data is erased, repeat the command"
+                )));
+            }
             Err(_) if heard_at.elapsed() < SILENCE_MAX => {}
             Err(error) => {
                 let context = "cannot follow the erasure, which the site has saved; repeat the command";
