@@ -317,7 +317,8 @@ impl RestoreReport {
         lines.push(format!("Restored objects {dates}, and begin a new expiry period. {ids}"));
         if counts.new_ids > 0 && !self.peers.is_empty() {
             lines.push(
-                "An S3 target, an external store or a peer on release 0.4.0 can show a new version with another date."
+                "An S3 target, an external store or a peer on release 0.4.0 can show a new version with another date. \
+                 The restore does not compare those dates."
                     .into(),
             );
         }

@@ -208,7 +208,9 @@ mod tests {
         };
 
         assert!(text(0, false).ends_with("All keep their version IDs."));
-        assert!(text(1, false).contains("keep their Last-Modified") && text(1, false).ends_with("with another date."));
+        assert!(
+            text(1, false).contains("keep their Last-Modified") && text(1, false).ends_with("compare those dates.")
+        );
         assert!(text(1, true).contains("get a new Last-Modified"));
     }
 
