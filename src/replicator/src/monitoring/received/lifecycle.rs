@@ -261,15 +261,16 @@ impl LifecycleSources {
         let reported = self.received.figures.get(site).and_then(|it| it.table.time_of(it.table.buckets.get(bucket)?));
         let until = for_scans.max(reported.unwrap_or(0));
 
-        // A standby has written nothing since its term began.
+        // A standby has written nothing since its term began. Either site's clock may have dated the term, so both must agree.
+        let local_until = self.local_time(site, until);
         let is_idle_standby = |own: &Group| {
             let is_standby = own.consent.peers.contains(site) && own.term.active.as_ref().is_some_and(|it| it != site);
-            is_standby && until >= own.term.at
+            is_standby && until.min(local_until) >= own.term.at
         };
         if self.received.sender.refill.outages.find(bucket, is_idle_standby).is_some() {
             return None;
         }
-        Some(self.local_time(site, until))
+        Some(local_until)
     }
 
     /// Returns until when this site has a peer's changes to a bucket and its rules, or `None` if the peer does not send it.
