@@ -1,4 +1,5 @@
 //! Tests of the health URLs for load balancers, of the figure on what a site has received, and of drills through an endpoint.
+use super::once;
 use crate::harness::mesh::{ACCESS_KEY, LineState, SECRET_KEY, Sites};
 use crate::harness::{self, Process, free_ports, http};
 use crate::harness::{Layout, Site};
@@ -6,6 +7,7 @@ use crate::wait;
 use anyhow::ensure;
 use serde_json::{Value as Json, json};
 use std::path::Path;
+use std::time::Duration;
 use storage_core::clock::{Clock, SystemClock};
 
 const BUCKET: &str = "media";
@@ -137,7 +139,7 @@ async fn a_site_that_returns_empty_gets_no_clients_and_claims_nothing() {
     // This outlasts the five seconds after which a peer counts as down.
     for _ in 0..32 {
         assert_eq!(health(&ams.endpoint, "read").await, "CatchingUp");
-        tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+        tokio::time::sleep(Duration::from_millis(250)).await;
     }
     fra.start().await;
     until_health(ams, "read", "OK").await;
@@ -222,6 +224,41 @@ async fn of_two_sites_that_lag_one_keeps_the_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_standby_that_lags_refuses_listings_only_after_it_was_cut_off() {
+    let sites = drillable_pair().await;
+    let [fra, ams] = sites.first();
+    set_rule(fra, ams, json!({"bandwidthLimit": "64Ki"})).await;
+    sites.switch(fra, "fra").await;
+    until_received(ams).await;
+    let client = once(ams);
+    let list = || client.list_objects_v2().bucket(BUCKET).send();
+
+    // As on a full link, the standby's requests fail while the backlog keeps arriving.
+    sites.set_line(ams, fra, LineState::Reset);
+    write_backlog(fra).await;
+    ams.until_prints("status", &["; fra is unreachable"]).await;
+    sites.heal();
+    ams.until_prints("status", &["bucket media has a backlog"]).await;
+
+    // This outlasts the five seconds of lag after which a site steps aside.
+    for _ in 0..32 {
+        list().await.expect("lag alone refuses no listing");
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+
+    // This outlasts the five seconds after which a site counts as cut off.
+    sites.partition(fra, ams);
+    write_backlog(fra).await;
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    ams.until_prints("status", &["; fra is unreachable"]).await;
+    sites.heal();
+    ams.until_prints("failover status", &["this site lacks writes of fra"]).await;
+    let refusal = list().await.expect_err("the site has missed writes");
+    assert_eq!(refusal.raw_response().map(|it| it.status().as_u16()), Some(503));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "release: waits for changes to age"]
 async fn changes_that_wait_for_an_operator_hold_the_figure_back_but_not_the_clients() {
     let sites = pair(Layout::OneProcess).await;
@@ -296,7 +333,7 @@ async fn a_drill_towards_a_standby_forces_its_canary_and_the_status_leads_throug
 async fn a_backlog_opens_no_more_connections_than_the_peer_allows() {
     let sites = pair(Layout::OneProcess).await;
     let [fra, ams] = sites.first();
-    sites.delay(std::time::Duration::from_millis(50));
+    sites.delay(Duration::from_millis(50));
     fra.edit("rules/peer-ams.yaml", "spec:\n", "spec:\n  maxConnections: 3\n");
     fra.restart().await;
     write_backlog(fra).await;

@@ -3,6 +3,7 @@
 //! A sender names its [`Instance`] in Hello. The receiver's [`Instances`] admit it unless another one that they knew earlier
 //! still has a connection on which it is heard. After a restart, a takeover or a restore, the earlier one has none. The
 //! replicators of one site count as one instance, because they name the same run of their store.
+use super::arrivals::Arrivals;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -129,11 +130,13 @@ pub struct Instances {
     started_at: Instant,
     /// By Peer name. No other lock is taken while this one is held.
     peers: Mutex<BTreeMap<String, Processes>>,
+    /// What has arrived from the admitted processes, by Peer name.
+    arrivals: Mutex<BTreeMap<String, Arc<Arrivals>>>,
 }
 
 impl Default for Instances {
     fn default() -> Self {
-        Instances { started_at: Instant::now(), peers: Mutex::default() }
+        Instances { started_at: Instant::now(), peers: Mutex::default(), arrivals: Mutex::default() }
     }
 }
 
@@ -210,6 +213,11 @@ impl Instances {
         if let Some(known) = self.peers.lock().get_mut(peer).and_then(|all| all.get_mut(&process)) {
             known.run = Some(run);
         }
+    }
+
+    /// Returns the record of when bytes have arrived from a peer.
+    pub fn arrivals(&self, peer: &str) -> Arc<Arrivals> {
+        self.arrivals.lock().entry(peer.into()).or_default().clone()
     }
 
     /// Returns the names of the peers of which a second instance keeps connecting.

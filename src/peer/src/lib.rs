@@ -6,6 +6,7 @@
 //! the same protocol over many connections (`peer/pool.rs`).
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod arrivals;
 pub mod channel;
 pub mod client;
 pub mod connection;

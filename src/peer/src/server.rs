@@ -6,6 +6,7 @@ mod pools;
 mod session;
 mod turns;
 
+use super::arrivals::Arrivals;
 use super::connection::{Ended, FrameReader, HANDSHAKE_MAX, SENDER_SILENCE_MAX, read_first_frame, write_first_frame};
 use super::frame::{self, Hello, Message, PIECES, PROTOCOL_VERSION, PoolRole, Windows};
 use super::instances::Presence;
@@ -19,8 +20,8 @@ use pools::{Pools, Registration};
 use session::Session;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_core::identity::{self, Identity};
@@ -29,6 +30,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadHalf};
 use tokio::net::TcpListener;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
+use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -212,6 +214,20 @@ fn is_alert(error: &io::Error) -> bool {
     matches!(tls, Some(rustls::Error::AlertReceived(_)))
 }
 
+/// Records each read from a stream in `arrivals`, once that is set.
+fn noting_arrivals<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+    stream: S,
+    arrivals: Arc<OnceLock<Arc<Arrivals>>>,
+) -> impl AsyncRead + AsyncWrite + Unpin + Send + 'static {
+    InspectReader::new(stream, move |bytes: &[u8]| {
+        if let Some(arrivals) = arrivals.get()
+            && !bytes.is_empty()
+        {
+            arrivals.note();
+        }
+    })
+}
+
 impl Server {
     /// Accepts peer connections until `stop` is cancelled. Open connections then close gracefully on `tasks`.
     pub async fn run(self: Arc<Self>, mut listener: impl Listen, tasks: TaskTracker, stop: CancellationToken) {
@@ -252,7 +268,9 @@ impl Server {
         tasks: TaskTracker,
         stop: CancellationToken,
     ) {
-        let opening = tokio::time::timeout(HANDSHAKE_MAX, self.clone().open(stream, from, &pools, &tasks));
+        let arrivals = Arc::new(OnceLock::new());
+        let stream = noting_arrivals(stream, arrivals.clone());
+        let opening = tokio::time::timeout(HANDSHAKE_MAX, self.clone().open(stream, from, &arrivals, &pools, &tasks));
         let opened = match stop.run_until_cancelled(opening).await {
             None => return,
             Some(opened) => opened.unwrap_or_else(|_| {
@@ -317,11 +335,13 @@ impl Server {
         }
     }
 
-    /// Runs the TLS handshake, checks the name in the certificate, and exchanges Hello.
+    /// Runs the TLS handshake, checks the name in the certificate, and exchanges Hello. Sets `arrivals` to the record of a
+    /// peer that is admitted.
     async fn open<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         self: Arc<Self>,
         stream: S,
         from: SocketAddr,
+        arrivals: &OnceLock<Arc<Arrivals>>,
         pools: &Arc<Pools>,
         tasks: &TaskTracker,
     ) -> Result<Opened<S>, RefusedCaller> {
@@ -364,6 +384,9 @@ impl Server {
                 return Err(refused(Refusal::Handshake, detail));
             }
         };
+        if let Some(all) = self.receiver.instances() {
+            arrivals.get_or_init(|| all.arrivals(&known.peer));
+        }
         let expires_in = named.not_after_millis.saturating_sub(self.clock.now_millis());
         let lifetime = self.settings.lifetime.min(Duration::from_millis(expires_in));
         let mut answer = self.hello(&known.site, &hello.links).await;

@@ -10,6 +10,7 @@ use super::{Receipts, TOPIC};
 use crate::error::is_unknown_request;
 use isthmus_backend::Cursor;
 use isthmus_backend::recovery_window::RecoverableData;
+use isthmus_peer::arrivals::Arrivals;
 use isthmus_peer::channel::CallError;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,6 +66,8 @@ struct Exchanged {
     end: Option<Cursor>,
     /// The peer's time in its first answer that counted this site as a member.
     joined_at: Option<u64>,
+    /// When the peer last reported its progress.
+    reported_at: Option<Instant>,
 }
 
 impl Exchanged {
@@ -185,6 +188,8 @@ impl Contact {
                 progress.withdraw("the clock of that site is ahead");
             }
             progress.limited_by = progress.limited_by.map(|why| why.chars().take(NOTE_CHARS_MAX).collect());
+            let earlier_report = exchanged.reported_at.replace(Instant::now());
+            self.end_silence(&sender.instances.arrivals(&self.peer), earlier_report);
             self.note(Answer::Sends(progress.flow, response.offer), progress.limited_by.clone(), Stall::of(&progress));
             self.heard.lock().is_complete &= !progress.table.is_held_up();
             if !self.mark_store(receipts, exchanged).await {
@@ -237,10 +242,25 @@ impl Contact {
         told.is_ok()
     }
 
+    /// Opens the gap if the peer has not answered since `reported_at`, unless its data has kept arriving. A backlog that fills
+    /// the link delays the answers until they time out, but it is only lag.
+    fn end_silence(&self, arrivals: &Arrivals, reported_at: Option<Instant>) {
+        let has_kept_sending = reported_at.is_some_and(|at| arrivals.are_steady_since(at));
+        let mut heard = self.heard.lock();
+        if matches!(heard.answer, Answer::Silent) && !has_kept_sending {
+            heard.gap = Gap::Open;
+        }
+    }
+
     fn note(&self, answer: Answer, note: Option<String>, stall: Option<Stall>) {
         let mut last = self.heard.lock();
         let flow = if let Answer::Sends(flow, _) = &answer { Some(flow) } else { None };
-        let gap = flow.map_or(Gap::Open, |flow| last.gap.after(flow));
+        let gap = match &answer {
+            Answer::Sends(flow, _) => last.gap.after(flow),
+            // Only the end of a silence shows whether it was an outage.
+            Answer::Silent => last.gap,
+            Answer::Awaited | Answer::SendsNothing => Gap::Open,
+        };
         let is_alike = std::mem::discriminant(&last.answer) == std::mem::discriminant(&answer);
         let since = last.stall.as_ref().filter(|_| is_alike).map_or_else(Instant::now, |(_, since)| *since);
         let is_complete = flow.map_or(last.is_complete, |flow| gap.is_complete(flow, last.is_complete));
@@ -260,6 +280,11 @@ impl Contact {
             }
         };
         self.note(Answer::Silent, Some(note), stall);
+
+        // A full link explains no other failure. A peer that is suspended, for example, may send nothing but pings.
+        if !matches!(error, CallError::Unreachable(_)) {
+            self.reopen();
+        }
     }
 }
 
