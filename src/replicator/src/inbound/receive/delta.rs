@@ -12,9 +12,13 @@ use storage_object::copies::Source;
 use tokio::sync::Semaphore;
 
 /// The memory of this process for patches. Nothing waits for it, because its holders may wait for a slow sender.
-static PATCH_BYTES: Semaphore = Semaphore::const_new(128 << 20);
+static PATCH_BYTES: Semaphore = Semaphore::const_new(64 << 20);
 /// The memory of this process for the ranges of bases, and for expanded data until the store has taken it.
-static EXPANDED_BYTES: Semaphore = Semaphore::const_new(96 << 20);
+static EXPANDED_BYTES: Semaphore = Semaphore::const_new(EXPANDED_BYTES_MAX as usize);
+const EXPANDED_BYTES_MAX: u64 = 64 << 20;
+
+// A patch that needs more than all of the memory would wait forever.
+const _: () = assert!(patch::PREFIX_BYTES_MAX + DELTA_BYTES_MAX <= EXPANDED_BYTES_MAX);
 
 impl SiteReceiver {
     /// Returns the `size_bytes` that a patch stands for, after checking their hash. With `None`, the sender must send them.

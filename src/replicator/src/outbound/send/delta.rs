@@ -23,14 +23,16 @@ use isthmus_peer::{Ack, DELTA_BYTES_MAX};
 use known::{Base, Known};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 use storage_model::version::{Version, VersionId};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 
 /// A smaller body crosses a link faster than a base is looked up and read.
 const UNIT_BYTES_MIN: u64 = 64 << 10;
-/// The most bytes of units that a site keeps in memory for deltas. Further units are sent whole, and so never wait.
-const HELD_BYTES_MAX: usize = 192 << 20;
-/// The most patches that a site encodes at once. Each needs a thread, and memory for the ranges of its base.
+/// The most bytes of units that a site reads into memory for deltas. Chunks that are there anyway do not count.
+const HELD_BYTES_MAX: usize = 48 << 20;
+/// The most patches that a site encodes at once. Each needs a thread, and up to 56 MiB for its prefix, its index and itself.
 const ENCODERS_MAX: usize = 2;
 /// The most bytes that a body from memory yields at once, because its consumers copy what they get.
 const SLICE_BYTES: usize = 256 << 10;
@@ -90,6 +92,11 @@ impl Deltas {
         if let Some(base) = Base::of(version) {
             self.known.add(Base { is_delivered: true, ..base });
         }
+    }
+
+    /// Reserves memory for a unit. The wait is limited, because the holders may be waiting for a slow or stalled peer.
+    async fn reserve(&self, size_bytes: u64, patience: Duration) -> Option<OwnedSemaphorePermit> {
+        timeout(patience, self.held_bytes.clone().acquire_many_owned(size_bytes as u32)).await.ok()?.ok()
     }
 }
 

@@ -9,20 +9,21 @@ use crate::outbound::send::push::{HEAD_BYTES, Route};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use isthmus_backend::Body;
+use isthmus_backend::early::CHUNK_BYTES;
 use isthmus_peer::client::{Connection, Error};
 use isthmus_peer::connection::INLINE_BYTES_MAX;
 use isthmus_peer::{Ack, Delta, Outgoing};
 use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::{Mutex, OwnedSemaphorePermit};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 /// The most patches that are sent for one unit. Each that the peer cannot use wastes a round trip.
 const PATCHES_MAX: usize = 2;
-/// The speed that is assumed for the network to a nearby peer: 1 Gbit/s.
-const NEARBY_BYTES_PER_MICROSECOND: u64 = 125;
+/// A unit waits for memory about as long as a slow link would take to send it, which is 16 Mbit/s.
+const WAITED_BYTES_PER_MILLISECOND: u64 = 2_000;
 
 /// A body whose beginning is in memory.
 struct Buffered {
@@ -31,7 +32,7 @@ struct Buffered {
     error: Option<io::Error>,
     /// The rest is kept after its end too, because it holds the caller's permits.
     rest: Body,
-    /// The unit's share of the site's memory, once all of it has been read.
+    /// The unit's share of the site's memory, if it was read for a patch.
     permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -62,11 +63,8 @@ impl Buffered {
         (beginning.len() == BEGINNING_BYTES).then_some(beginning)
     }
 
-    /// Returns the whole body, or `None` if the site has no memory for it, or it does not end after `size_bytes`.
-    async fn whole(&mut self, size_bytes: usize, deltas: &Deltas) -> Option<Bytes> {
-        if self.permit.is_none() {
-            self.permit = Some(deltas.held_bytes.clone().try_acquire_many_owned(size_bytes as u32).ok()?);
-        }
+    /// Returns the whole body, or `None` if it does not end after `size_bytes`.
+    async fn whole(&mut self, size_bytes: usize) -> Option<Bytes> {
         self.fill(size_bytes + 1).await;
         if self.size_bytes != size_bytes || self.error.is_some() {
             return None;
@@ -103,15 +101,15 @@ impl Route {
             && self.store.external().is_none();
 
         // Patches leave the network idle, so a distant link that has room is no reason to stop sending them.
-        let is_worthwhile =
-            connection.is_distant() || self.limits.is_bandwidth_limited() || connection.is_saving_worthwhile();
+        let is_slow = connection.is_distant() || self.limits.is_bandwidth_limited();
+        let is_worthwhile = is_slow || connection.is_saving_worthwhile();
         if !is_possible || !is_worthwhile {
             return Tried::Plain(body);
         }
 
         let known = &self.limits.deltas.known;
         let finder = Finder { store: &*self.store, bucket: &self.bucket, known, unit, birth };
-        let attempt = Attempt { route: self, connection, template, passage, finder };
+        let attempt = Attempt { route: self, connection, template, passage, finder, is_slow };
         let mut body = Buffered::new(body);
         match attempt.run(&mut body).await {
             Some(answer) => Tried::Answered(answer),
@@ -126,6 +124,8 @@ struct Attempt<'a> {
     template: &'a (dyn Fn() -> Outgoing + Sync),
     passage: Passage,
     finder: Finder<'a>,
+    /// Whether the peer is distant, or a bandwidth limit delays the link.
+    is_slow: bool,
 }
 
 impl Attempt<'_> {
@@ -135,29 +135,39 @@ impl Attempt<'_> {
         let beginning = body.beginning().await?;
         let pattern = names::pattern(&unit.object.key);
         let series = self.finder.known.series(&pattern);
-        let mut locked = series.lock().await;
-        let guesses = self.finder.guesses(&beginning, &pattern, &mut locked).await;
-        drop(locked);
+        let guesses = self.finder.guesses(&beginning, &pattern, &series).await;
 
         let mut anchors = None;
         let mut refusals = 0;
         for guess in guesses {
-            let mut locked = series.lock().await;
-            let is_proven = self.with_search(&guess, |search| search.is_proven);
-            let backoff = &mut locked.backoffs[guess.reason as usize];
-            if !is_proven && !backoff.admit(Instant::now()) {
+            let is_proven = self.is_proven(&series, &guess).await;
+            let admit = || is_proven || self.finder.admit(&series, guess.reason);
+            if !admit() {
                 continue;
             }
+            let Some(data) = self.read_unit(body).await else {
+                self.finder.record(&series, guess.reason, false);
+                return None;
+            };
 
-            let data = body.whole(unit.size_bytes as usize, &self.route.limits.deltas).await?;
-            let Some(plan) = self.plan(&guess, &data, &mut anchors).await else {
-                backoff.record(false, Instant::now());
+            // Chunks share their search. Whole versions have nothing to learn from each other while their guesses are right.
+            let needs_turn = self.finder.is_chunk() || !series.backoffs.of(guess.reason).has_hit();
+            let turn = if needs_turn { Some(series.turn.lock().await) } else { None };
+            // Another unit may have missed in the meantime.
+            if !admit() {
+                continue;
+            }
+            let began = Instant::now();
+            let plan = self.plan(&guess, &data, &mut anchors).await;
+            self.note_time(began);
+            let Some(plan) = plan else {
+                self.finder.record(&series, guess.reason, false);
                 continue;
             };
-            drop(locked);
+            drop(turn);
 
             let Some((delta, patch)) = self.encode(&guess, plan, data).await else {
-                series.lock().await.backoffs[guess.reason as usize].record(false, Instant::now());
+                self.finder.record(&series, guess.reason, false);
                 continue;
             };
             let answer = self.send(delta, patch).await;
@@ -177,15 +187,39 @@ impl Attempt<'_> {
         None
     }
 
-    /// Runs `action` on the object's search in a base. Only the chunks of a larger object keep theirs.
-    fn with_search<T>(&self, guess: &Guess, action: impl FnOnce(&mut Search) -> T) -> T {
+    /// Reads the whole unit. Returns `None` if that fails, or if the site has no memory for it in time.
+    async fn read_unit(&self, body: &mut Buffered) -> Option<Bytes> {
+        let size_bytes = self.finder.unit.size_bytes;
+
+        // An ordinary chunk was read for its checksum, within the limit on the chunks for one peer.
+        let is_in_memory = body.permit.is_some() || (self.finder.is_chunk() && size_bytes <= CHUNK_BYTES);
+        if !is_in_memory {
+            let patience =
+                Duration::from_millis(if self.is_slow { size_bytes / WAITED_BYTES_PER_MILLISECOND } else { 0 });
+            body.permit = Some(self.route.limits.deltas.reserve(size_bytes, patience).await?);
+        }
+        body.whole(size_bytes as usize).await
+    }
+
+    /// Whether the peer has accepted a patch against this base for another chunk of the object.
+    async fn is_proven(&self, series: &Series, guess: &Guess) -> bool {
+        self.finder.is_chunk() && self.with_search(series, guess, |search| search.is_proven).await
+    }
+
+    /// Runs `action` on the object's search in a base.
+    async fn with_search<T>(&self, series: &Series, guess: &Guess, action: impl FnOnce(&mut Search) -> T) -> T {
+        let _turn = series.turn.lock().await;
         let mut search = self.take_search(guess);
         let result = action(&mut search);
         self.put_search(guess, search);
         result
     }
 
+    /// Only the chunks of a larger object keep their search.
     fn take_search(&self, guess: &Guess) -> Search {
+        if !self.finder.is_chunk() {
+            return Search::default();
+        }
         self.finder.known.take_search(&self.finder.unit.object.key, &guess.base)
     }
 
@@ -196,12 +230,13 @@ impl Attempt<'_> {
         }
     }
 
-    async fn record_answer(&self, series: &Mutex<Series>, guess: &Guess, is_accepted: bool) {
-        let mut series = series.lock().await;
-        series.backoffs[guess.reason as usize].record(is_accepted, Instant::now());
-        self.with_search(guess, |search| search.is_proven = is_accepted);
+    async fn record_answer(&self, series: &Series, guess: &Guess, is_accepted: bool) {
+        self.finder.record(series, guess.reason, is_accepted);
         if is_accepted {
-            series.proven = Some(guess.base.clone());
+            *series.proven.lock() = Some(guess.base.clone());
+        }
+        if self.finder.is_chunk() {
+            self.with_search(series, guess, |search| search.is_proven = is_accepted).await;
         }
     }
 
@@ -229,7 +264,6 @@ impl Attempt<'_> {
     async fn encode(&self, guess: &Guess, plan: Plan, data: Bytes) -> Option<(Delta, Bytes)> {
         let base = &*guess.base;
         let encoder = self.route.limits.deltas.encoders.clone().acquire_owned().await.ok()?;
-        let size_bytes = data.len() as u64;
         let began = Instant::now();
         let prefix = read_base(self.finder.store, self.finder.bucket, &base.key, base.id, &plan.ranges).await?;
 
@@ -243,24 +277,25 @@ impl Attempt<'_> {
             Some((ranges, patch, patch::sha256(&data)))
         });
         let encoded = encoding.await.ok().flatten();
+        self.note_time(began);
 
-        let patch_bytes = encoded.as_ref().map_or(size_bytes, |(_, patch, _)| patch.len() as u64);
-        self.note_time(began.elapsed(), size_bytes.saturating_sub(patch_bytes));
         let (ranges, patch, sha256) = encoded?;
+        let patch_bytes = patch.len() as u64;
         let delta = Delta { key: base.key.clone(), id: base.id, ranges, patch_bytes, sha256 };
         Some((delta, patch.into()))
     }
 
-    /// Charges the time that a patch has lost to the connection's CPU budget, which stops deltas on a fast local network.
-    fn note_time(&self, spent: Duration, saved_bytes: u64) {
+    /// Charges time to the connection's CPU budget, which stops deltas while a nearby network has room.
+    fn note_time(&self, began: Instant) {
         if !self.connection.is_distant() {
-            let saved = Duration::from_micros(saved_bytes / NEARBY_BYTES_PER_MICROSECOND);
-            self.connection.note_saving_time(spent.saturating_sub(saved));
+            self.connection.note_saving_time(began.elapsed());
         }
     }
 
     async fn send(&self, delta: Delta, patch: Bytes) -> Result<Ack, Error> {
-        let limits = &self.route.limits;
+        let unit = self.finder.unit;
+        let yielding = unit.is_draft.then(|| self.route.limits.yielding());
+        let limits = yielding.as_ref().unwrap_or(&self.route.limits);
         let patch_bytes = delta.patch_bytes;
         let mut body = body_of(patch);
         if patch_bytes > INLINE_BYTES_MAX {
@@ -274,7 +309,6 @@ impl Attempt<'_> {
         let answer = self.connection.push_in(outgoing, self.passage.slot(), self.passage.priority).await;
 
         // The link has charged a version's full size to its own limit. It charges nothing for an open upload.
-        let unit = self.finder.unit;
         if !unit.is_draft && matches!(answer, Ok(Ack::Applied | Ack::AlreadyPresent | Ack::Superseded)) {
             limits.copies.saved_bytes.fetch_add(unit.size_bytes.saturating_sub(patch_bytes), Ordering::Relaxed);
         }

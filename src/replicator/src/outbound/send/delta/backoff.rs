@@ -12,6 +12,7 @@ pub(super) struct Backoff {
     misses: usize,
     to_skip: u32,
     missed_at: Option<Instant>,
+    has_hit: bool,
 }
 
 impl Backoff {
@@ -25,13 +26,27 @@ impl Backoff {
         is_due
     }
 
+    /// Whether the last unit that was tried was a hit.
+    pub fn has_hit(&self) -> bool {
+        self.has_hit
+    }
+
+    pub fn is_untried(&self) -> bool {
+        !self.has_hit && self.missed_at.is_none()
+    }
+
     pub fn record(&mut self, is_hit: bool, now: Instant) {
         if is_hit {
-            *self = Backoff::default();
+            *self = Backoff { has_hit: true, ..Backoff::default() };
             return;
         }
-        self.to_skip = SKIPPED_UNITS[self.misses];
-        self.misses = (self.misses + 1).min(SKIPPED_UNITS.len() - 1);
+
+        // Units that were tried at the same time count as one miss.
+        if self.to_skip == 0 {
+            self.to_skip = SKIPPED_UNITS[self.misses];
+            self.misses = (self.misses + 1).min(SKIPPED_UNITS.len() - 1);
+        }
+        self.has_hit = false;
         self.missed_at = Some(now);
     }
 }

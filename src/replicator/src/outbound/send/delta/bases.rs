@@ -1,5 +1,5 @@
 //! Guesses the bases of a unit, from memory and from bounded listings, and probes a guess with samples.
-use super::known::{Base, Clue, Known, Reason, Search, Series};
+use super::known::{Base, Clue, Known, Reason, SMALL_BYTES_MAX, Search, Series};
 use super::resemblance::{self, Anchor, BLOCK_BYTES, Match};
 use super::{Unit, names, read_base};
 use crc_fast::{CrcAlgorithm, checksum};
@@ -18,8 +18,6 @@ pub(super) const BEGINNING_BYTES: usize = 4 << 10;
 const PAGE_KEYS: usize = 128;
 /// The pages of a bucket that are listed to learn what earlier processes have delivered.
 const BUCKET_PAGES_MAX: usize = 8;
-/// Only a unit of this size justifies that listing.
-const LISTING_UNIT_BYTES_MIN: u64 = 1 << 20;
 /// A link lists its bucket again after this time, because other links may have displaced its entries.
 const LIST_AGAIN_AFTER: Duration = Duration::from_hours(6);
 /// Objects of this size may be sent during their upload, when only their fingerprint can identify them.
@@ -73,15 +71,34 @@ impl Finder<'_> {
         self.unit.is_draft || self.unit.size_bytes < self.birth.size_bytes
     }
 
+    /// Whether the link sends what is older than its rule. If not, a version in the store may be one that the peer must not
+    /// learn of, so only acknowledged ones are bases.
+    fn sends_existing(&self) -> bool {
+        self.unit.settings.existing_objects
+    }
+
+    pub fn admit(&self, series: &Series, reason: Reason) -> bool {
+        self.known.admit(series, reason, self.unit.size_bytes, Instant::now())
+    }
+
+    pub fn record(&self, series: &Series, reason: Reason, is_hit: bool) {
+        self.known.record(series, reason, self.unit.size_bytes, is_hit, Instant::now());
+    }
+
     /// Returns the distinct guesses for the unit, the best one first. `pattern` and `series` are those of its key.
-    pub async fn guesses(&self, beginning: &[u8], pattern: &str, series: &mut Series) -> Vec<Guess> {
+    pub async fn guesses(&self, beginning: &[u8], pattern: &str, series: &Series) -> Vec<Guess> {
         let Unit { object, is_draft, offset, size_bytes, .. } = self.unit;
-        if size_bytes >= LISTING_UNIT_BYTES_MIN {
+        let may_list = self.sends_existing();
+        if may_list && size_bytes > SMALL_BYTES_MAX {
             self.list_bucket().await;
         }
-        if !series.is_listed && self.known.base(Clue::Pattern(pattern)).is_none() {
-            series.is_listed = self.list_series(pattern).await;
+        if may_list && self.known.base(Clue::Pattern(pattern)).is_none() {
+            let mut is_listed = series.is_listed.lock().await;
+            if !*is_listed {
+                *is_listed = self.list_series(pattern).await;
+            }
         }
+        let previous = self.previous(series).await;
 
         let content = Clue::Content { size_bytes: self.birth.size_bytes, crc64nvme: self.birth.crc64nvme };
         let same_content = if is_draft { None } else { self.known.base(content) };
@@ -90,9 +107,9 @@ impl Finder<'_> {
         let all = [
             (Reason::SameContent, same_content, Some(offset)),
             (Reason::SameBeginning, same_beginning, its_offset),
-            (Reason::SameKey, self.previous().await, None),
+            (Reason::SameKey, previous, None),
             (Reason::SameSeries, self.known.base(Clue::Pattern(pattern)), None),
-            (Reason::Proven, series.proven.clone(), None),
+            (Reason::Proven, series.proven.lock().clone(), None),
         ];
 
         let own_id = source_id(object);
@@ -108,10 +125,13 @@ impl Finder<'_> {
     }
 
     /// Returns the previous version of the unit's key.
-    async fn previous(&self) -> Option<Arc<Base>> {
+    async fn previous(&self, series: &Series) -> Option<Arc<Base>> {
         let key = &self.unit.object.key;
         if let Some(base) = self.known.base(Clue::Key(key)) {
             return Some(base);
+        }
+        if !self.sends_existing() {
+            return None;
         }
 
         let base = if self.unit.is_draft {
@@ -119,9 +139,17 @@ impl Finder<'_> {
             page.entries.iter().filter(|entry| entry.version.key == *key).find_map(|entry| self.earlier(entry))?
         } else {
             let order = self.birth.base.clone()?;
+            if !self.is_chunk() && !self.admit(series, Reason::SameKey) {
+                return None;
+            }
+
             let blank = Version::blank(key, order.version_id);
             let id = source_id(&Version { birth: Some(Birth::blank(order, VersionKind::Object)), ..blank });
-            self.look_up(key, id).await?
+            let found = self.look_up(key, id).await;
+            if found.is_none() && !self.is_chunk() {
+                self.record(series, Reason::SameKey, false);
+            }
+            found?
         };
         self.known.add(base.clone());
         Some(Arc::new(base))
@@ -216,7 +244,8 @@ impl Finder<'_> {
     pub async fn is_usable(&self, base: &Base) -> bool {
         // Only the patches of encrypted objects are padded, so the size of any other would tell about an encrypted base.
         let would_reveal = base.is_encrypted && self.birth.encryption.is_none();
-        !would_reveal && self.look_up(&base.key, base.id).await.is_some()
+        let is_sent = base.is_delivered || self.sends_existing();
+        is_sent && !would_reveal && self.look_up(&base.key, base.id).await.is_some()
     }
 
     async fn read(&self, base: &Base, range: Range<u64>) -> Option<Vec<u8>> {

@@ -4,12 +4,15 @@ use super::backoff::Backoff;
 use super::names::pattern;
 use super::resemblance::{Index, Match};
 use isthmus_backend::recovery_window::source_id;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use storage_model::version::{Birth, Hlc, Version, VersionId};
 use tokio::time::Instant;
+
+/// For a unit up to this size, a wrong guess costs the store more than sending the unit does.
+pub(super) const SMALL_BYTES_MAX: u64 = 1 << 20;
 
 /// A version that the peer probably has.
 #[derive(Clone, Debug)]
@@ -72,13 +75,24 @@ pub(super) enum Reason {
     Proven,
 }
 
-/// How the guesses for one series of keys have fared. Its units probe one at a time, so that each learns from the last.
+/// One backoff for each [`Reason`].
+#[derive(Default)]
+pub(super) struct Backoffs([Mutex<Backoff>; Reason::Proven as usize + 1]);
+
+impl Backoffs {
+    pub fn of(&self, reason: Reason) -> MutexGuard<'_, Backoff> {
+        self.0[reason as usize].lock()
+    }
+}
+
+/// How the guesses for one series of keys have fared.
 #[derive(Default)]
 pub(super) struct Series {
-    /// One for each [`Reason`].
-    pub backoffs: [Backoff; Reason::Proven as usize + 1],
-    pub proven: Option<Arc<Base>>,
-    pub is_listed: bool,
+    pub backoffs: Backoffs,
+    pub proven: Mutex<Option<Arc<Base>>>,
+    pub is_listed: tokio::sync::Mutex<bool>,
+    /// Units probe in turn, so that each learns from the last. Its holder waits only for the local store and the CPU.
+    pub turn: tokio::sync::Mutex<()>,
 }
 
 /// What the chunks of one object have found out about one base.
@@ -135,7 +149,7 @@ struct Caches {
     /// By the fingerprint of a unit's first bytes: the hash of its [`Clue::Key`], and its offset.
     beginnings: Recent<(u64, u64), 14_000>,
     /// By pattern.
-    series: Recent<Arc<tokio::sync::Mutex<Series>>, 1024>,
+    series: Recent<Arc<Series>, 1024>,
     /// By key and base.
     searches: Recent<Search, 8>,
 }
@@ -149,6 +163,8 @@ pub(super) struct Listings {
     pub of_bucket: tokio::sync::Mutex<Option<Instant>>,
     /// Limits the listings of series, in a bucket where every key has a pattern of its own.
     pub of_series: Mutex<Backoff>,
+    /// Limits the first guesses for series of small objects, in the same kind of bucket.
+    untried: Backoffs,
 }
 
 /// One link's view of the site's caches.
@@ -194,7 +210,7 @@ impl Known {
         Some((caches.bases.get(key_hash)?, offset))
     }
 
-    pub fn series(&self, pattern: &str) -> Arc<tokio::sync::Mutex<Series>> {
+    pub fn series(&self, pattern: &str) -> Arc<Series> {
         let hash = self.hash(pattern);
         let mut caches = self.caches.lock();
         let series = caches.series.take(hash).unwrap_or_default();
@@ -202,7 +218,25 @@ impl Known {
         series
     }
 
-    /// Takes a search out of the cache. The caller holds the lock of the key's series until it has put the search back.
+    /// Whether a guess is worth reading from the store now. If not, it counts as skipped.
+    pub fn admit(&self, series: &Series, reason: Reason, unit_bytes: u64, now: Instant) -> bool {
+        let mut backoff = series.backoffs.of(reason);
+        if !backoff.admit(now) {
+            return false;
+        }
+        let is_up_to_link = unit_bytes <= SMALL_BYTES_MAX && backoff.is_untried();
+        !is_up_to_link || self.listings.untried.of(reason).admit(now)
+    }
+
+    pub fn record(&self, series: &Series, reason: Reason, unit_bytes: u64, is_hit: bool, now: Instant) {
+        let mut backoff = series.backoffs.of(reason);
+        if unit_bytes <= SMALL_BYTES_MAX && backoff.is_untried() {
+            self.listings.untried.of(reason).record(is_hit, now);
+        }
+        backoff.record(is_hit, now);
+    }
+
+    /// Takes a search out of the cache. The caller has the turn of the key's series until it has put the search back.
     pub fn take_search(&self, key: &str, base: &Base) -> Search {
         self.caches.lock().searches.take(self.hash((key, &base.key, base.id))).unwrap_or_default()
     }

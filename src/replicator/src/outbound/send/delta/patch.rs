@@ -6,8 +6,8 @@ use aws_lc_rs::digest::{SHA256, digest};
 use std::ops::Range;
 use zstd::zstd_safe::{CCtx, CParameter, DCtx};
 
-/// The largest prefix, which is twice the largest unit.
-pub(crate) const PREFIX_BYTES_MAX: u64 = 32 << 20;
+/// The largest prefix, which has room for the largest unit and its margins.
+pub(crate) const PREFIX_BYTES_MAX: u64 = 24 << 20;
 /// The most ranges of a prefix. Each costs the receiver a read.
 pub(crate) const RANGES_MAX: usize = 64;
 /// The patch for data that equals its prefix.

@@ -1,7 +1,7 @@
 use super::backoff::Backoff;
-use super::known::{Base, Clue};
+use super::known::{Base, Clue, Reason};
 use super::resemblance::{BLOCK_BYTES, Index, anchors, ranges};
-use super::{Deltas, names, patch};
+use super::{Deltas, HELD_BYTES_MAX, names, patch};
 use std::ops::Range;
 use std::time::Duration;
 use storage_model::version::{Hlc, VersionId};
@@ -188,6 +188,56 @@ fn a_series_that_never_matches_is_rarely_probed_until_it_pauses() {
     }
     assert_eq!(probed, [0, 2, 10, 42, 170, 298]);
     assert!(backoff.admit(now + Duration::from_hours(24)));
+}
+
+#[test]
+fn units_that_miss_at_the_same_time_count_as_one_miss() {
+    let now = Instant::now();
+    let mut backoff = Backoff::default();
+    backoff.record(true, now);
+    for _ in 0..10 {
+        backoff.record(false, now);
+    }
+    assert_eq!([backoff.has_hit(), backoff.admit(now), backoff.admit(now)], [false, false, true]);
+}
+
+#[test]
+fn small_objects_with_unrelated_names_are_rarely_probed_and_stop_neither_large_nor_matching_ones() {
+    let (known, now) = (Deltas::default().known, Instant::now());
+    let probe = |pattern: &str, unit_bytes: u64, is_hit: bool| {
+        let series = known.series(pattern);
+        let is_admitted = known.admit(&series, Reason::SameKey, unit_bytes, now);
+        if is_admitted {
+            known.record(&series, Reason::SameKey, unit_bytes, is_hit, now);
+        }
+        is_admitted
+    };
+
+    assert!(probe("appended", 1 << 20, true));
+    let mut probed = Vec::new();
+    for number in 0..300 {
+        if probe(&format!("unrelated {number}"), 1 << 20, false) {
+            probed.push(number);
+        }
+        assert!(probe("appended", 1 << 20, true));
+    }
+    assert_eq!(probed, [0, 2, 10, 42, 170, 298]);
+    assert!(probe("dump", 8 << 20, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_unit_waits_for_the_memory_of_another_link_but_not_forever() {
+    let site = Deltas::default();
+    let (stalled, link, patience) = (site.for_link(), site.for_link(), Duration::from_secs(8));
+    let all = stalled.reserve(HELD_BYTES_MAX as u64, Duration::ZERO).await.expect("the memory is free");
+    assert!(link.reserve(1 << 20, patience).await.is_none());
+
+    let release = async move {
+        tokio::time::sleep(patience / 2).await;
+        drop(all);
+    };
+    let (reserved, ()) = tokio::join!(link.reserve(1 << 20, patience), release);
+    assert!(reserved.is_some());
 }
 
 #[test]
