@@ -8,19 +8,13 @@ use crate::harness::fleet::{BUCKET, Fleet};
 use crate::{harness, wait};
 use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
 use std::time::Duration;
+use test_support::data::noise;
 
 const MIB: usize = 1 << 20;
 /// It is not a multiple of a transfer chunk.
 const PART_BYTES: usize = 5 * MIB + 77;
 const TIMEOUT: Duration = Duration::from_mins(5);
-
-/// Returns bytes that do not repeat within a frame, so that they cross the network uncompressed.
-pub fn noise(size: usize) -> Bytes {
-    let block: Vec<u8> = (0..10_007u32).flat_map(|at| Sha256::digest(at.to_be_bytes())).collect();
-    Bytes::from(block.repeat(size.div_ceil(block.len()))).slice(..size)
-}
 
 fn one_way(prefix: &'static str) -> Shape {
     Shape { ways: vec![Way { from: 0, to: 1, prefix }], relays: false }
@@ -81,7 +75,8 @@ async fn a_rename_in_parts_sends_under_one_percent_and_an_append_only_its_last_c
 
     let longer = [&data[..4 * PART_BYTES], b"more"].concat();
     let append = copy_parts(&s3, "new", "new", 4 * PART_BYTES, Some("more".into()));
-    assert_eq!(cost(&fleet, "new", &longer, append).await / MIB, 4);
+    // The last chunk has 4 MiB, unless it is sent as a delta.
+    assert!(cost(&fleet, "new", &longer, append).await < 5 * MIB);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,9 +104,9 @@ async fn an_object_that_is_renamed_twice_in_a_backlog_is_sent_once() {
 async fn the_data_is_sent_if_the_peer_forbids_or_lacks_the_source() {
     let mut fleet = Fleet::start_as(&["ams", "fra"], 1, one_way("")).await;
     fleet.drained(TIMEOUT).await;
-    let (s3, data) = (fleet.sites[0].s3(), noise(17 * MIB));
-    for (key, size) in [("small", 2 * MIB), ("large", 17 * MIB)] {
-        cost(&fleet, key, &data[..size], async { s3.put(key, data.slice(..size)).await.unwrap() }).await;
+    let (s3, small, large) = (fleet.sites[0].s3(), noise(2 * MIB), noise(17 * MIB));
+    for (key, data) in [("small", &small), ("large", &large)] {
+        cost(&fleet, key, data, async { s3.put(key, data.clone()).await.unwrap() }).await;
     }
     fleet.reshape(one_way("public/")).await;
     let [ams, fra] = [&fleet.sites[0], &fleet.sites[1]];
@@ -120,22 +115,22 @@ async fn the_data_is_sent_if_the_peer_forbids_or_lacks_the_source() {
     fra.edit("rules/peer-ams.yaml", "origins:", "prefix: public/, origins:");
     fra.start().await;
     fleet.drained(TIMEOUT).await;
-    let copied_mib = async |from, to, mib: usize| cost(&fleet, to, &data[..mib * MIB], copy(&s3, from, to)).await / MIB;
-    assert_eq!(copied_mib("large", "public/large", 17).await, 17);
-    assert_eq!(copied_mib("small", "public/small", 2).await, 2);
-    assert_eq!(copied_mib("public/small", "public/allowed", 2).await, 0);
+    let copied_mib = async |from, to, data: &Bytes| cost(&fleet, to, data, copy(&s3, from, to)).await / MIB;
+    assert_eq!(copied_mib("large", "public/large", &large).await, 17);
+    assert_eq!(copied_mib("small", "public/small", &small).await, 2);
+    assert_eq!(copied_mib("public/small", "public/allowed", &small).await, 0);
     for id in fra.s3().ids(BUCKET, "public/small").await {
         fra.s3().purge("public/small", &id).await.unwrap();
     }
     // The recovery window still has the data, until it is freed. The other copies go too, or a delta would use them.
-    assert_eq!(copied_mib("public/small", "public/kept", 2).await, 0);
+    assert_eq!(copied_mib("public/small", "public/kept", &small).await, 0);
     for key in ["public/allowed", "public/kept"] {
         for id in fra.s3().ids(BUCKET, key).await {
             fra.s3().purge(key, &id).await.unwrap();
         }
     }
     harness::ended(&fra.cli(&["bucket", "free", BUCKET, "--yes"]).await, 0);
-    assert_eq!(copied_mib("public/small", "public/purged", 2).await, 2);
+    assert_eq!(copied_mib("public/small", "public/purged", &small).await, 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

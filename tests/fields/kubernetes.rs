@@ -16,6 +16,7 @@ use isthmus_support::certificate::spiffe_id;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 use test_support::api_server::{Mock, specs};
+use test_support::data::noise;
 
 /// Serves a mock API server that has the Site and the Peer of site `fra`, and configures that site to watch it, with
 /// these further `keys`. Returns the server and the paths that it is asked for.
@@ -79,7 +80,7 @@ async fn the_fields_of_a_job_decide_what_it_sends_and_how_long_it_is_kept() {
     let (api, _) = watch_api_server(fra, json!({})).await;
     tokio::join!(ams.start(), fra.start());
     for key in ["part/1", "paused/1", "slow/1", "slow/2"] {
-        fra.s3().put(key, vec![0; 4096].into()).await.expect("write an object");
+        fra.s3().put(key, noise(4096)).await.expect("write an object");
     }
     // The second destination never connects, so a job can complete only if it is limited to the first.
     api.put("Peer", "waw", merged(api.get("Peer", "ams")["spec"].take(), json!({"replicator": {"siteID": "waw"}})));

@@ -1,7 +1,6 @@
 //! Tests `isthmus bucket restore` by what clients read afterwards.
 mod as_before;
 
-use crate::bucket_replication::copies::noise;
 use crate::harness::cores;
 use crate::harness::mesh::Sites;
 use crate::harness::pair::assert_contains;
@@ -15,6 +14,7 @@ use isthmus_report::restore::{RestoreReport, RestoreState};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use test_support::data::noise;
 
 pub const BUCKET: &str = "data";
 
