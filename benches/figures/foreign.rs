@@ -3,7 +3,7 @@
 use crate::Args;
 use crate::metrics::scrape;
 use crate::process::Watch;
-use crate::replication::{quiet_lag, until_equal};
+use crate::replication::{quiet_lag, until_equal, write_burst};
 use crate::sites::{self, ACCESS_KEY, API, SECRET_KEY, Site};
 use crate::store::{SMALL, fill};
 use crate::table::Row;
@@ -68,7 +68,7 @@ pub async fn burst(args: &Args, dir: &Path, (bytes, count): (usize, u64)) -> any
         }
         Ok(())
     };
-    tokio::try_join!(fill(&a.server, bytes, 0..count), copying)?;
+    tokio::try_join!(write_burst(&a.server, bytes, count), copying)?;
     let row = Row::rate("", "", count as f64 / started.elapsed().as_secs_f64(), bytes);
     sites::stop(vec![a, b]).await?;
     fs::remove_dir_all(dir)?;

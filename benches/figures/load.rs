@@ -2,6 +2,7 @@
 use crate::client::{Connection, Server};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::task::LocalSet;
@@ -28,7 +29,25 @@ impl Latencies {
     }
 }
 
+/// Returns random bytes that depend only on `seed`. They do not compress and do not resemble those of another seed, so
+/// replication has to send all of them.
+pub fn noise(seed: impl Hash, bytes: usize) -> Bytes {
+    // The generator is xorshift64*, whose state must not be zero.
+    let mut state = BuildHasherDefault::<DefaultHasher>::default().hash_one(seed) | 1;
+    let words = bytes.div_ceil(8);
+    let mut block = Vec::with_capacity(words * 8);
+    for _ in 0..words {
+        state ^= state >> 12;
+        state ^= state << 25;
+        state ^= state >> 27;
+        block.extend_from_slice(&state.wrapping_mul(0x2545_f491_4f6c_dd1d).to_le_bytes());
+    }
+    block.truncate(bytes);
+    block.into()
+}
+
 /// Bytes of objects. Each object is a part of one random block, so a read can be checked without keeping the objects.
+/// Parts of 64 KiB or more would replicate between sites as deltas, so use [`noise`] for such objects.
 #[derive(Clone)]
 pub struct Content(Bytes);
 
@@ -40,17 +59,7 @@ impl Content {
 
     /// Content for objects of up to `bytes_max`.
     pub fn new(bytes_max: usize) -> Content {
-        let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-        let words = (bytes_max + Self::WINDOWS * Self::STEP).div_ceil(8);
-        let mut block = Vec::with_capacity(words * 8);
-        for _ in 0..words {
-            // xorshift64*, whose output cannot be compressed.
-            state ^= state >> 12;
-            state ^= state << 25;
-            state ^= state >> 27;
-            block.extend_from_slice(&state.wrapping_mul(0x2545_f491_4f6c_dd1d).to_le_bytes());
-        }
-        Content(block.into())
+        Content(noise("block", bytes_max + Self::WINDOWS * Self::STEP))
     }
     /// The bytes of object `number`.
     pub fn of(&self, number: u64, bytes: usize) -> Bytes {

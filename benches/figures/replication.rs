@@ -8,7 +8,7 @@ use crate::load::{self, Content, Latencies, Work};
 use crate::metrics::{Scrape, quantile, scrape};
 use crate::process::{self, Used, Watch};
 use crate::sites::Site;
-use crate::store::{fill, key};
+use crate::store::{self, key};
 use crate::table::Row;
 use anyhow::ensure;
 use std::cell::RefCell;
@@ -50,6 +50,23 @@ impl Work for Writes {
     }
 }
 
+/// Writes objects that resemble no others, so that none of them replicates as a delta.
+struct Burst {
+    bytes: usize,
+}
+
+impl Work for Burst {
+    async fn work(&self, connection: &mut Connection, number: u64) -> anyhow::Result<()> {
+        let key = key(self.bytes, number);
+        connection.put(&key, load::noise(&key, self.bytes)).await
+    }
+}
+
+/// Writes so many objects of one size as fast as the server takes them.
+pub async fn write_burst(server: &Server, bytes: usize, count: u64) -> anyhow::Result<()> {
+    load::counted(server, store::CONNECTIONS, count, Rc::new(Burst { bytes })).await
+}
+
 /// Measures both: `span` of writing at full speed, then `span` at half of it.
 pub async fn measure(a: &Site, b: &Site, span: Duration) -> anyhow::Result<Vec<Row>> {
     until_equal(a).await?;
@@ -68,7 +85,7 @@ pub async fn burst(a: &Site, b: &Site, (bytes, count): (usize, u64), goal: &str)
     until_equal(a).await?;
     let (pids, before) = ([a, b].map(|site| site.server.pids[0]), scrape(a).await?.applied());
     let watch = Watch::start(&pids)?;
-    fill(&a.server, bytes, 0..count).await?;
+    write_burst(&a.server, bytes, count).await?;
     while scrape(a).await?.applied() < before + count as f64 {
         ensure!(watch.stop()?.seconds < CATCH_UP.as_secs_f64(), "B does not get everything");
         tokio::time::sleep(SAMPLE / 4).await;

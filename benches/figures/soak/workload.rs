@@ -1,7 +1,7 @@
 //! The soak test's mix of requests. It replaces the objects of a fixed data set, and checks every response against what
 //! it wrote.
 use crate::client::{Connection, Server};
-use crate::load::{Content, Work};
+use crate::load::{Content, Work, noise};
 use crate::sites::BUCKET;
 use anyhow::{Context, ensure};
 use std::cell::{Cell, RefCell};
@@ -97,6 +97,7 @@ pub struct Counts {
 pub struct Workload {
     pub server: Server,
     pub counts: Counts,
+    /// The bytes of the objects that are not replicated.
     content: Content,
     /// Whether the versioned bucket has a recovery window.
     has_window: bool,
@@ -107,7 +108,7 @@ pub struct Workload {
 impl Workload {
     /// Creates the unversioned bucket and writes the data set.
     pub async fn prepare(server: &Server, has_window: bool) -> anyhow::Result<Workload> {
-        let content = Content::new(CLASSES[MULTIPART].bytes);
+        let content = Content::new(CLASSES[LARGE].bytes);
         let workload = Workload {
             server: server.clone(),
             counts: Counts::default(),
@@ -161,6 +162,10 @@ impl Workload {
     }
 
     fn bytes(&self, class: &Class, object: &Object) -> bytes::Bytes {
+        // A replicated version must not resemble an earlier one, or only a delta would be sent.
+        if class.is_versioned {
+            return noise((self.prefix(class, object), object.writes), class.bytes);
+        }
         self.content.of(object.number as u64 + object.writes, class.bytes)
     }
 

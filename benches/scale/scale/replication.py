@@ -36,7 +36,7 @@ class EndlessObjects(Objects):
         while True:
             number = self.written
             self.written += 1
-            yield sign("PUT", f"/{BUCKET}/{self._key(number)}", b"".join(self._chunks(number, 0, self.size)))
+            yield sign("PUT", f"/{BUCKET}/{self._key(number)}", self.body(number))
 
     def await_all(self, site: Site) -> None:
         wait("all objects have arrived", lambda: self.poll(site.first) == self.written, interval=LAST_LISTINGS_SECONDS)

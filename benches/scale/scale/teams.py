@@ -14,7 +14,7 @@ from socket import create_connection
 from harness.expect import expect
 from measure.traffic import TIMEOUT_SECONDS, sign
 from wan.client import S3_PORT
-from wan.objects import noise
+from wan.objects import Objects, noise
 from wan.options import size
 
 from .lab import Lab
@@ -41,7 +41,7 @@ def add_options(parser: ArgumentParser) -> None:
     parser.set_defaults(seconds=20)
 
 
-def run_busy_team(addresses: list[str], connections: int, body: bytes, seconds: float) -> Counter[str]:
+def run_busy_team(addresses: list[str], connections: int, objects: Objects, seconds: float) -> Counter[str]:
     """Writes as fast as the store allows, and counts the outcomes after the head start."""
     counted_from = time.monotonic() + HEAD_START_SECONDS
     numbers = count()
@@ -53,7 +53,9 @@ def run_busy_team(addresses: list[str], connections: int, body: bytes, seconds: 
                     # The store closes the connection when it refuses a request without reading its body.
                     status = 200
                     while status == 200:
-                        status, answer = exchange(stream, sign("PUT", f"/{BUSY}/{next(numbers)}", body, user=BUSY))
+                        number = next(numbers)
+                        put = sign("PUT", f"/{BUSY}/{number}", objects.body(number), user=BUSY)
+                        status, answer = exchange(stream, put)
                         expect(status == 200 or b"SlowDown" in answer, f"the busy team got {status}: {answer!r}")
                         yield "writes" if status == 200 else "SlowDown"
                 except ConnectionError:
@@ -115,10 +117,9 @@ def measure(options: Namespace, binary: Path, limit: int, lab: Lab, column: Colu
     run_quiet_team(source, peer, "warm-up", HEAD_START_SECONDS)
     alone = run_quiet_team(source, peer, "alone", options.seconds)
     addresses = [node.address for node in source.nodes]
+    objects = Objects(BUSY, noise()[: options.size], options.size)
     with load_processes(1) as pool:
-        busy = pool.apply_async(
-            run_busy_team, (addresses, options.connections, noise()[: options.size], options.seconds)
-        )
+        busy = pool.apply_async(run_busy_team, (addresses, options.connections, objects, options.seconds))
         time.sleep(HEAD_START_SECONDS)
         beside = run_quiet_team(source, peer, "beside", options.seconds)
         outcomes = busy.get()

@@ -15,7 +15,7 @@ from .host import claim_namespaces
 from .lag import Lag
 from .meter import Meter
 from .network import Link, two_hosts
-from .objects import Objects, json_logs, noise
+from .objects import ALL_BYTES, DIGITS, Objects, json_logs, noise
 from .options import link, program, size
 from .scenarios import SCENARIOS, Scenario
 from .systems import OURS, SYSTEMS, set_environment
@@ -77,8 +77,8 @@ def measure(
 ) -> None:
     expect(SYSTEMS[name].has_lag or not scenario.measures_lag, f"the lag of {name} cannot be measured")
     with two_hosts(link, options.congestion, options.data, logs) as network:
-        content = json_logs() if scenario.has_logs else noise()
-        objects = Objects("data", content, scenario.size, scenario.part_size, scenario.writers)
+        content, alphabet = (json_logs(), DIGITS) if scenario.has_logs else (noise(), ALL_BYTES)
+        objects = Objects("data", content, scenario.size, scenario.part_size, scenario.writers, alphabet)
         system = SYSTEMS[name](network, binary, objects)
         system.prepare(scenario.backlog(link))
         meter = Meter(system, scenario)

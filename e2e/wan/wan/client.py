@@ -27,7 +27,7 @@ class Stream:
 
 @contextmanager
 def respond(
-    host: Host, method: str, target: str, body: Sequence[bytes | memoryview] | Stream = (), port: int = S3_PORT
+    host: Host, method: str, target: str, body: Sequence[bytes] | Stream = (), port: int = S3_PORT
 ) -> Iterator[HTTPResponse]:
     size, chunks = (body.size, body.chunks) if isinstance(body, Stream) else (sum(map(len, body)), body)
     head = sign(method, target).head.replace(b"content-length:0", b"content-length:%d" % size)
@@ -44,12 +44,12 @@ def respond(
         raise Failure(f"{method} {target} at the {host.name} failed: {error}") from error
 
 
-def request(host: Host, method: str, target: str, body: Sequence[bytes | memoryview] = (), port: int = S3_PORT) -> str:
+def request(host: Host, method: str, target: str, body: Sequence[bytes] | Stream = (), port: int = S3_PORT) -> str:
     with respond(host, method, target, body, port) as response:
         return response.read().decode()
 
 
-def put_parts(host: Host, path: str, parts: Iterable[Sequence[bytes | memoryview]]) -> str:
+def put_parts(host: Host, path: str, parts: Iterable[Sequence[bytes]]) -> str:
     """Writes a multipart object, one part after another, and returns its version ID."""
     upload = quote(re.findall("<UploadId>(.*?)<", request(host, "POST", f"{path}?uploads="))[0], safe="")
     written = ""

@@ -3,13 +3,14 @@
 import json
 import random
 import re
+from collections.abc import Iterator
 from functools import cache
 from urllib.parse import quote
 
 from harness.expect import expect
 from harness.process import parallel
 
-from .client import BUCKET, put_parts, request, respond
+from .client import BUCKET, Stream, put_parts, request, respond
 from .host import Host
 
 KIB = 1 << 10
@@ -18,6 +19,11 @@ MIB = 1 << 20
 VERIFIED_MAX = 2000
 # Consecutive objects begin this far apart in the content. It is a prime, so that they all differ.
 STRIDE_BYTES = 5_000_011
+# From this size on, a site sends an object as a delta if it resembles an earlier one.
+DELTA_BYTES_MIN = 64 * KIB
+# Such objects are made to differ by permuting one of these alphabets. Every line of a log has digits.
+ALL_BYTES = bytes(range(256))
+DIGITS = b"123456789"
 
 
 @cache
@@ -50,13 +56,20 @@ def json_logs() -> bytes:
 
 class Objects:
     def __init__(
-        self, prefix: str, content: bytes, size: int, part_size: int | None = None, writers: int | None = None
+        self,
+        prefix: str,
+        content: bytes,
+        size: int,
+        part_size: int | None = None,
+        writers: int | None = None,
+        alphabet: bytes = ALL_BYTES,
     ) -> None:
         self.size = size
         self.written = 0
         self.arrived: set[int] = set()
         self._prefix = prefix
-        self._content = memoryview(content)
+        self._content = content
+        self._alphabet = alphabet
         self._part_size = part_size
         self.writers = writers
         self._first_missing = 0
@@ -64,21 +77,35 @@ class Objects:
     def _key(self, number: int) -> str:
         return f"{self._prefix}/{number:08}"
 
-    def _chunks(self, number: int, start: int, end: int) -> list[memoryview]:
-        chunks = []
+    def _substitution(self, number: int, lap: int) -> bytes | None:
+        """Returns a table that permutes the alphabet, for one pass of one object through the content.
+
+        The result compresses as well as the content, but resembles no other data, so it cannot be sent as a delta.
+        This is faster than generating random bytes.
+        """
+        if self.size < DELTA_BYTES_MIN:
+            return None
+        permuted = random.Random(f"{self._key(number)} {lap}").sample(self._alphabet, len(self._alphabet))
+        return bytes.maketrans(self._alphabet, bytes(permuted))
+
+    def _chunks(self, number: int, start: int, end: int) -> Iterator[bytes]:
         while start < end:
-            offset = (number * STRIDE_BYTES + start) % len(self._content)
-            chunks.append(self._content[offset : offset + min(end - start, MIB)])
-            start += len(chunks[-1])
-        return chunks
+            lap, offset = divmod(number * STRIDE_BYTES + start, len(self._content))
+            chunk = self._content[offset : offset + min(end - start, MIB)]
+            table = self._substitution(number, lap)
+            yield chunk.translate(table) if table else chunk
+            start += len(chunk)
+
+    def body(self, number: int) -> bytes:
+        return b"".join(self._chunks(number, 0, self.size))
 
     def put(self, host: Host, number: int) -> None:
         path = f"/{BUCKET}/{self._key(number)}"
         if not self._part_size:
-            request(host, "PUT", path, self._chunks(number, 0, self.size))
+            request(host, "PUT", path, Stream(self.size, self._chunks(number, 0, self.size)))
             return
         starts = range(0, self.size, self._part_size)
-        put_parts(host, path, (self._chunks(number, at, min(at + self._part_size, self.size)) for at in starts))
+        put_parts(host, path, (list(self._chunks(number, at, min(at + self._part_size, self.size))) for at in starts))
 
     def write(self, host: Host, count: int) -> None:
         parallel(lambda number: self.put(host, number), range(self.written, self.written + count), self.writers)
@@ -109,7 +136,7 @@ class Objects:
         def compare(number: int) -> None:
             with respond(host, "GET", f"/{BUCKET}/{self._key(number)}") as response:
                 chunks = self._chunks(number, 0, self.size)
-                is_equal = all(response.read(len(chunk)) == bytes(chunk) for chunk in chunks) and not response.read()
+                is_equal = all(response.read(len(chunk)) == chunk for chunk in chunks) and not response.read()
             expect(is_equal, f"{self._key(number)} has the wrong content at the {host.name}")
 
         return len(parallel(compare, random.sample(list(self.arrived), min(len(self.arrived), VERIFIED_MAX))))
