@@ -13,7 +13,7 @@ use isthmus_journal::Journal;
 use isthmus_link::{Reason, Why};
 use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::ordered::Slot;
-use isthmus_peer::{Ack, Incoming, Receiver};
+use isthmus_peer::{Ack, Incoming, Portion, Receiver};
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::cause::DestinationCause;
@@ -48,8 +48,9 @@ struct Gate {
     stages: AtomicBool,
     /// The key that it does not take.
     blocked: parking_lot::Mutex<&'static str>,
-    /// Whether it refuses all versions that are not deleted.
+    /// Whether it refuses all versions that are not deleted, and their chunks.
     is_full: AtomicBool,
+    refused_as_full: AtomicUsize,
 }
 
 impl Gate {
@@ -57,7 +58,9 @@ impl Gate {
         if *self.blocked.lock() == incoming.version.key {
             return Ack::Retry { after_ms: 0, why: Why::new(Reason::Unavailable, "the key is blocked") };
         }
-        if self.is_full.load(Ordering::SeqCst) && incoming.version.is_live() {
+        let needs_space = incoming.version.is_live() && !matches!(incoming.portion, Portion::Assemble { .. });
+        if self.is_full.load(Ordering::SeqCst) && needs_space {
+            self.refused_as_full.fetch_add(1, Ordering::SeqCst);
             return Ack::Retry { after_ms: 0, why: DestinationCause::Full.why("no space is left") };
         }
         let ack = match slot {
@@ -149,6 +152,7 @@ impl World {
             stages: false.into(),
             blocked: "".into(),
             is_full: false.into(),
+            refused_as_full: 0.into(),
         };
         let gate = Arc::new(gate);
         folder.listen(listener, gate.clone()).await;

@@ -181,6 +181,30 @@ async fn a_write_that_continues_after_its_timeout_is_pending_until_it_is_publish
     life.end().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_full_peer_gets_one_chunk_after_a_pause_and_the_rest_once_it_has_room() {
+    let (world, life) = World::ordered(true, "").await;
+    let refused = || world.gate.refused_as_full.load(SeqCst);
+    world.gate.is_full.store(true, SeqCst);
+    world.put_bytes("large", 17 << 20).await;
+    until("the peer refuses a chunk", async || refused() > 0).await;
+
+    // Without the pause, the link would make at least four more attempts in this time.
+    tokio::time::sleep(std::time::Duration::from_secs(4)).await;
+    let at_first = refused();
+    assert!(at_first <= 3, "{at_first} chunks were sent for a version that has three");
+
+    crate::wait::until_within("a probe", super::TIMEOUT * 5, async || refused() > at_first).await;
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    assert_eq!(refused(), at_first + 1);
+
+    world.gate.is_full.store(false, SeqCst);
+    life.replicator.commands.retry(None, RetryRequest::default()).await.unwrap();
+    world.shows(&["large"]).await;
+    life.end().await;
+}
+
 /// Both cases begin after 30 seconds, so they wait together.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]

@@ -10,6 +10,7 @@ pub(crate) mod early;
 pub mod endpoint;
 pub mod far_end;
 pub mod foreign;
+pub(crate) mod fullness;
 pub mod import;
 pub mod limits;
 pub mod line;

@@ -6,6 +6,7 @@ use super::feed::{BackfillError, FeedError, FeedRead};
 use super::next::LinkInput;
 use super::ordered::Mark;
 use super::perform::Landed;
+use super::question::LinkQuestion;
 use super::{Command, Ended, RunningLink};
 use crate::outbound::send::push::Pushed;
 use futures::stream::FuturesUnordered;
@@ -245,7 +246,13 @@ impl RunningLink<'_> {
                 self.measures.request();
                 self.refresh_settings()
             }
-            Some(Command::Ask(question)) => question.respond(&self.link),
+            Some(Command::Ask(question)) => {
+                // An operator who asks for a retry may have made room at the peer.
+                if matches!(question, LinkQuestion::Retry(..)) {
+                    self.route.limits.fullness.forget();
+                }
+                question.respond(&self.link)
+            }
             Some(Command::Drain) => self.start_draining(Ended::Drained),
             Some(Command::Remove) => self.start_draining(Ended::Removed),
             None => {

@@ -5,6 +5,7 @@
 use super::copy_order::CopyOrder;
 use super::delta::Deltas;
 use super::early::Early;
+use super::fullness::Fullness;
 use super::open_reads::OpenReads;
 use super::order::LinkOrder;
 use crate::outbound::namesakes::NamesakeCheck;
@@ -144,6 +145,7 @@ pub struct LinkLimits {
     pub(super) open_reads: Arc<OpenReads>,
     pub(crate) copies: Arc<CopyOrder>,
     pub(crate) order: Arc<LinkOrder>,
+    pub(crate) fullness: Arc<Fullness>,
     pub deltas: Deltas,
     pub early: Early,
     /// The bytes of object data that the link has sent since its last measurement, after compression and deltas.
@@ -271,6 +273,7 @@ impl SiteLimits {
             open_reads: Arc::default(),
             copies,
             order: Arc::default(),
+            fullness: Arc::default(),
             deltas: self.deltas.for_link(),
             early: Early::default(),
             wire_bytes,

@@ -30,6 +30,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage_model::version::{Birth, Version, VersionId, VersionKind};
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 /// How long a read of the change feed waits before the link checks that its bucket still exists. By then the read has
 /// reached the store, and the link is idle.
@@ -237,6 +238,9 @@ impl Route {
                 return answered.map_or_else(push_error, push_result);
             }
         }
+        if has_bytes && let Err(why) = self.limits.fullness.admit(size, Instant::now) {
+            return Pushed::Failed(Failure::Retryable(why));
+        }
         if has_bytes && self.may_go_in_chunks(&version, size) {
             let (version, turn, traceparent) = (&version, &turn, &traceparent);
             let chunked = ChunkedPush { route: self, connection, settings, version, turn, traceparent, passage };
@@ -317,14 +321,20 @@ impl Route {
         permits: impl Send + 'static,
         passage: Passage,
     ) -> Result<Ack, Error> {
-        let size_bytes = unit.size_bytes;
-        let yielding = unit.is_draft.then(|| self.limits.yielding());
+        let (size_bytes, is_early) = (unit.size_bytes, unit.is_draft);
+        let yielding = is_early.then(|| self.limits.yielding());
         let limits = yielding.as_ref().unwrap_or(&self.limits);
+        // A peer refuses early chunks long before it is full.
+        let note = |ack: &Ack| {
+            if !is_early {
+                self.limits.fullness.note(size_bytes, ack, Instant::now());
+            }
+        };
 
         body = with_permit(body, permits);
         if Deltas::may_apply(size_bytes) {
             match Box::pin(self.try_delta(connection, template, body, unit, passage)).await {
-                Tried::Answered(answered) => return answered,
+                Tried::Answered(answered) => return answered.inspect(note),
                 Tried::Plain(same) => body = same,
             }
         }
@@ -336,7 +346,7 @@ impl Route {
             limits.pass(HEAD_BYTES + size_bytes).await;
         }
         let outgoing = Outgoing { body: Some(body), ..template() };
-        connection.push_in(outgoing, passage.slot(), passage.priority).await
+        connection.push_in(outgoing, passage.slot(), passage.priority).await.inspect(note)
     }
 
     /// Returns once the two buckets may be connected, and the peer enforces the restrictions of the local one.

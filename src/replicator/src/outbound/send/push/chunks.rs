@@ -21,6 +21,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use storage_model::version::Version;
+use tokio::time::Instant;
 
 /// Versions up to this size are sent whole: an interruption costs them little, and they need no answer before their
 /// bytes.
@@ -293,6 +294,17 @@ impl<'a> ChunkedPush<'a> {
         // Some of an upload's chunks only wait for their early transfer to end.
         let awaited = if layout.uploads.is_some() { IN_FLIGHT_MAX } else { 0 };
         let at_once = awaited + if self.connection.is_distant() { DISTANT_AT_ONCE } else { AT_ONCE };
+
+        // A peer that was full gets one chunk at a time, until it has stored one.
+        let mut chunks = chunks.into_iter();
+        while self.route.limits.fullness.is_full(Instant::now())
+            && let Some(chunk) = chunks.next()
+        {
+            let ack = self.deliver(layout, chunk).await?;
+            if ack != Ack::Applied {
+                return Ok(ack);
+            }
+        }
 
         let mut sent = stream::iter(chunks).map(|chunk| self.deliver(layout, chunk)).buffer_unordered(at_once);
         while let Some(answer) = sent.next().await {

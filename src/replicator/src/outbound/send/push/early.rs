@@ -5,6 +5,7 @@ use super::{Route, link_name};
 use crate::outbound::send::delta::Unit;
 use crate::outbound::send::early::ledger::{CleanUp, Landing, delivered_through};
 use crate::outbound::send::early::{IN_FLIGHT_MAX, InFlight, LinkUploads};
+use crate::outbound::send::fullness::means_full;
 use crate::outbound::send::limits::Account;
 use crate::outbound::send::order::Passage;
 use futures::future::BoxFuture;
@@ -49,6 +50,20 @@ enum Finished {
 /// Whether the peer's reason for not taking a chunk is one that lasts.
 fn is_lasting(why: &Why) -> bool {
     matches!(why.reason, Reason::Grant | Reason::Drill) || DestinationCause::of_message(&why.message).is_some()
+}
+
+/// Returns what an answer means for an early chunk, and the pause that must follow.
+fn landing_of(answer: &Result<Ack, Error>) -> (Landing, Duration) {
+    match answer {
+        Ok(Ack::Applied) => (Landing::Stored, Duration::ZERO),
+        Ok(Ack::Refused(_)) => (Landing::Refused, REFUSED_PAUSE),
+        // An upload can stay open for a day, and each repetition would cost the whole chunk.
+        Ok(Ack::Retry { why, .. }) if means_full(why) => (Landing::Refused, REFUSED_PAUSE),
+        Ok(Ack::Retry { why, .. }) if is_lasting(why) => (Landing::Failed, REFUSED_PAUSE),
+        Ok(Ack::Fenced { .. } | Ack::ClockAhead { .. }) => (Landing::Failed, REFUSED_PAUSE),
+        Err(Error::Body(error)) if is_gone(error) => (Landing::Unavailable, Duration::ZERO),
+        Ok(_) | Err(_) => (Landing::Failed, PAUSE),
+    }
 }
 
 impl EarlySender {
@@ -147,20 +162,13 @@ impl EarlySender {
     /// Sends a chunk. A failure is not the link's: the version may never exist.
     async fn send(&self, mut chunk: InFlight<'_>, permit: OwnedSemaphorePermit) -> Finished {
         let size_bytes = chunk.size_bytes();
-        if !self.is_cleared().await {
+        if self.route.limits.fullness.is_full(Instant::now()) || !self.is_cleared().await {
             return Finished::Chunk { pause: PAUSE, unsent_bytes: size_bytes };
         }
 
         let account = self.route.limits.account.for_early_chunk();
         let answer = self.push(&chunk.write, chunk.number, permit, &account).await;
-        let (landing, pause) = match &answer {
-            Ok(Ack::Applied) => (Landing::Stored, Duration::ZERO),
-            Ok(Ack::Refused(_)) => (Landing::Refused, REFUSED_PAUSE),
-            Ok(Ack::Retry { why, .. }) if is_lasting(why) => (Landing::Failed, REFUSED_PAUSE),
-            Ok(Ack::Fenced { .. } | Ack::ClockAhead { .. }) => (Landing::Failed, REFUSED_PAUSE),
-            Err(Error::Body(error)) if is_gone(error) => (Landing::Unavailable, Duration::ZERO),
-            Ok(_) | Err(_) => (Landing::Failed, PAUSE),
-        };
+        let (landing, pause) = landing_of(&answer);
         if landing != Landing::Stored {
             tracing::debug!(bucket = self.route.bucket, ?answer, "An early chunk was not stored at the peer.");
         }
@@ -249,5 +257,17 @@ impl Route {
         };
         tracing::debug!(bucket = self.bucket, error = %why, "Cannot delete the early chunks of ended uploads at the peer.");
         Err(why)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_early_chunk_for_which_the_peer_has_no_room_is_not_repeated() {
+        let landing = |why| landing_of(&Ok(Ack::Retry { after_ms: 0, why })).0;
+        assert_eq!(landing(DestinationCause::Full.why("no space is left")), Landing::Refused);
+        assert_eq!(landing(Why::new(Reason::Unavailable, "busy")), Landing::Failed);
     }
 }
