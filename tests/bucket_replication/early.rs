@@ -205,7 +205,10 @@ async fn an_abort_a_replaced_part_and_an_erasure_leave_nothing_at_the_peer() {
 
     s3.client.abort_multipart_upload().bucket(BUCKET).key("aborted").upload_id(&uploads[0].id).send().await.unwrap();
     uploads[1].put_until_crossed(&fleet, 1, "the replacing part").await;
-    source.run(&format!("object erase {BUCKET}/erased --yes"), 0).await;
+
+    // The peer does not let this site erase its versions, but the chunks of the upload must go all the same.
+    let said = source.run(&format!("object erase {BUCKET}/erased --yes"), 1).await;
+    assert!(said.contains("1 unfinished upload") && said.contains("REMAINS  fra: 1 version"), "{said}");
     for mark in GONE {
         wait::until_within(mark, TIMEOUT, async || !has_mark(peer, mark)).await;
     }
@@ -214,9 +217,8 @@ async fn an_abort_a_replaced_part_and_an_erasure_leave_nothing_at_the_peer() {
     uploads[1].put_until_crossed(&fleet, 2, "the second part").await;
     let sent = uploads[1].complete_and_check(&fleet).await;
     assert!(sent < RECORD_BYTES_MAX, "the completion sent {sent} bytes");
-    for key in ["aborted", "erased"] {
-        assert!(peer.s3().ids(BUCKET, key).await.is_empty(), "{key}");
-    }
+    assert!(peer.s3().ids(BUCKET, "aborted").await.is_empty());
+    assert!(!has_mark(peer, "the erased part"));
     fleet.no_alarm();
 }
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 const BYTES_MIN: u64 = 1 << 20;
 /// The pause before the first probe. It doubles with each one.
 const PAUSE_MIN: Duration = Duration::from_secs(10);
-const PAUSE_MAX: Duration = Duration::from_mins(2);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A failed version is retried within five minutes. If no probe comes for longer, none is waiting, and the refusal is outdated.
 const FORGET_AFTER: Duration = Duration::from_mins(6);
 
@@ -87,14 +87,14 @@ mod tests {
     fn a_full_peer_gets_one_probe_after_each_pause() {
         let (fullness, start) = (Fullness::default(), Instant::now());
         let mut sent_at = Vec::new();
-        for seconds in (0..400).flat_map(|seconds| [seconds; 3]) {
+        for seconds in (0..130).flat_map(|seconds| [seconds; 3]) {
             let now = start + Duration::from_secs(seconds);
             if fullness.admit(BYTES_MIN, || now).is_ok() {
                 sent_at.push(seconds);
                 fullness.note(BYTES_MIN, &full(), now);
             }
         }
-        assert_eq!(sent_at, [0, 10, 30, 70, 150, 270, 390]);
+        assert_eq!(sent_at, [0, 10, 30, 60, 90, 120]);
     }
 
     #[test]

@@ -458,7 +458,8 @@ mod tests {
             while began.elapsed() < Duration::from_mins(2) {
                 limits.pass(body_bytes).await;
                 account.sent(body_bytes, body_bytes / 8);
-                let allowed_bytes = began.elapsed().as_secs_f64() * rate as f64 + SLICE_BYTES as f64;
+                // The bucket rounds each charge down to a microsecond.
+                let allowed_bytes = began.elapsed().as_secs_f64() * rate as f64 * 1.001 + SLICE_BYTES as f64;
                 assert!(wire_bytes() as f64 <= allowed_bytes, "{} bytes in {:?}", wire_bytes(), began.elapsed());
             }
             assert!(wire_bytes() > rate * 100, "{} bytes in two minutes at {rate} B/s", wire_bytes());
