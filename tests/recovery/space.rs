@@ -54,11 +54,16 @@ async fn the_reported_space_is_within_five_percent_of_the_drives_and_can_be_free
     let part = fra.s3.upload_part().bucket("data").key("open").set_upload_id(id).part_number(1);
     part.body(vec![7; 10 * MIB].into()).send().await.unwrap();
 
-    // A site with one drive has no parity.
-    for (site, uploads) in [(fra, 1), (ams, 0)] {
-        let reported = until_counts(site, [1, 3, 1, uploads]).await;
-        let used = allocated_bytes(&site.dir.join("drives"));
-        assert!(used.abs_diff(reported) * 20 <= used, "{} reports {reported} of {used} bytes", site.name);
+    // A site with one drive has no parity. The peer gets the open upload's part in chunks.
+    for site in [fra, ams] {
+        wait::eventually(async || {
+            let reported = until_counts(site, [1, 3, 1, 1]).await;
+            let used = allocated_bytes(&site.dir.join("drives"));
+            let is_close = reported == 60 * MIB as u64 && used.abs_diff(reported) * 20 <= used;
+            ensure!(is_close, "{} reports {reported} of {used} bytes", site.name);
+            Ok(())
+        })
+        .await;
     }
     let line = "10.0MiB in 1 current object, 30.0MiB in 3 old versions, 10.0MiB in 1 recoverable version, 10.0MiB in 1 open upload";
     fra.until_prints("status", &[line]).await;
@@ -72,6 +77,6 @@ async fn the_reported_space_is_within_five_percent_of_the_drives_and_can_be_free
 
     until_counts(fra, [1, 0, 0, 1]).await;
     fra.put("data", "later").await;
-    until_counts(ams, [2, 3, 1, 0]).await;
+    until_counts(ams, [2, 3, 1, 1]).await;
     fra.until_succeeds("rule verify site:data:ams").await;
 }

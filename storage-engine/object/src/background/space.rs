@@ -1,4 +1,4 @@
-//! Counts each bucket's current objects, noncurrent versions and open uploads.
+//! Counts each bucket's current objects, noncurrent versions and open uploads, including the early chunks of those at peers.
 //!
 //! The drives only count all versions together, so this lists the bucket. It does so only on request, in the background, and with
 //! pauses that grow with the bucket.
@@ -9,6 +9,7 @@ use crate::metadata::system::SystemObjects;
 use crate::metadata::upload::size::open_upload_sizes;
 use crate::pool::Sets;
 use crate::request::read::history::{PAGE_MAX, live_records};
+use crate::request::replica::pieces::early_upload_sizes;
 use crate::set::union::order;
 use crate::{Bucket, Error, Versioning};
 use futures::future::join_all;
@@ -93,8 +94,9 @@ impl SpaceCounter {
 
     async fn count(&self, bucket: &Bucket) -> Result<Counted, Error> {
         let at_millis = self.sets.clock.now_millis();
-        let sizes = open_upload_sizes(&self.system, bucket.id).await?;
-        let uploads = Amount { versions: sizes.len() as u64, bytes: sizes.values().sum() };
+        let mut sizes = early_upload_sizes(&self.system, bucket.id).await?;
+        sizes.extend(open_upload_sizes(&self.system, bucket.id).await?.into_values());
+        let uploads = Amount { versions: sizes.len() as u64, bytes: sizes.iter().sum() };
         let mut counted = Counted { uploads, at_millis, ..Counted::default() };
         if bucket.versioning == Versioning::Unversioned {
             let all = Usage::from(self.sets.count(bucket.id));

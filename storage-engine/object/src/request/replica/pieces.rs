@@ -35,7 +35,7 @@ use storage_drive::entropy;
 use storage_model::record::BucketId;
 use storage_model::version::{Encryption, Version, VersionId};
 use storage_protocol::early::{Assembly, Held, HeldQuery, SegmentPiece};
-use transfer::{PREFIX, parse_key, piece_key, read_under, scope, segment_of, segment_prefix};
+use transfer::{PREFIX, has_sender, parse_key, piece_key, read_under, scope, segment_of, segment_prefix};
 
 /// How many chunks are deleted concurrently.
 const DELETES_AT_ONCE: usize = 64;
@@ -270,6 +270,25 @@ pub(crate) async fn erase_pieces(system: &SystemObjects, bucket: BucketId, key: 
     };
     delete_chunks_where(system, &prefix, &is_meant).await?;
     Ok(key.is_none() && system.documents(&prefix).await?.iter().any(is_applied))
+}
+
+/// Returns the bytes of the early chunks in a bucket, for each key that a peer's client is uploading.
+pub(crate) async fn early_upload_sizes(system: &SystemObjects, bucket: BucketId) -> Result<Vec<u64>, Error> {
+    let prefix = scope(bucket, None);
+    let mut sizes = BTreeMap::<_, u64>::new();
+    let mut after = None;
+    loop {
+        let (chunks, through) = system.documents_after(&prefix, after.as_deref()).await?;
+        for chunk in chunks {
+            // The only field of such a chunk is the hash of its key.
+            if segment_of(&chunk).is_some_and(|(_, name)| has_sender(name)) {
+                *sizes.entry(chunk.content.fields).or_default() += chunk.content.size_bytes;
+            }
+        }
+
+        let Some(through) = through else { return Ok(sizes.into_values().collect()) };
+        after = Some(through);
+    }
 }
 
 /// Deletes the transfer chunks of a version that was committed.
