@@ -71,6 +71,10 @@ impl Eraser {
         let next = match stage {
             Stage::Uploads(after) => Some(Box::pin(self.erase_uploads(&request, current, after, &mut done)).await?),
             Stage::Versions(number, after) => {
+                // A version that has just been published shares its data with its holder. A later stage reports a failure.
+                if !request.dry_run {
+                    _ = Box::pin(self.publisher.maintain()).await;
+                }
                 let eraser = VersionEraser { writer: &self.writer, system: &self.system, request: &request, current };
                 Some(Box::pin(eraser.erase_page(number, after, &mut done)).await?)
             }

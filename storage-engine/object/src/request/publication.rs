@@ -131,6 +131,8 @@ pub struct Publisher {
     /// The memory for the small data of all runs, in bytes.
     buffer: Arc<Semaphore>,
     distant_changes: Arc<Semaphore>,
+    /// Held throughout [`Self::maintain`], so that a caller also waits for the holders that another one is deleting.
+    maintaining: tokio::sync::Mutex<()>,
 }
 
 impl Publisher {
@@ -141,6 +143,7 @@ impl Publisher {
             runs: Mutex::default(),
             buffer: Arc::new(Semaphore::new(BUFFER_BYTES)),
             distant_changes: Arc::new(Semaphore::new(DISTANT_CHANGES_MAX)),
+            maintaining: tokio::sync::Mutex::default(),
             replicas,
         }
     }
@@ -399,6 +402,7 @@ impl Publisher {
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`].
     pub async fn maintain(&self) -> Result<(), Error> {
+        let _maintaining = self.maintaining.lock().await;
         self.runs.lock().retain(|_, run| run.state.lock().used_at.elapsed() < IDLE_MAX);
 
         let gate = &self.replicas.buckets.batches;
