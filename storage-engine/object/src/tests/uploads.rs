@@ -150,7 +150,7 @@ async fn start(drives: &[Arc<MemoryDrive>], clock: &Arc<ManualClock>, keys: &Nam
     objects
 }
 
-/// Returns data whose period is no divisor of a stripe, so that a wrong offset shows.
+/// Returns data whose period does not divide a stripe, so that a wrong offset shows.
 fn bytes(size: usize, seed: u8) -> Bytes {
     let period: Vec<u8> = (0..251u8).map(|at| at.wrapping_add(seed)).collect();
     Bytes::from(period.repeat(size / period.len() + 1)).slice(..size)

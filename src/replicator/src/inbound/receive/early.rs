@@ -1,6 +1,6 @@
 //! Keeps the chunks of a peer's segments, which may arrive while their upload is still open, and deletes them at its request.
 //!
-//! The record that comes with such a chunk is no version. It only says what the chunk may become, so it causes no cover, conflict
+//! The record that comes with such a chunk is not a version. It only says what the chunk may become, so it causes no cover, conflict
 //! or late write. Every check is made again when the version is assembled.
 use super::epochs::IncomingLink;
 use super::{DISCONNECTED_BY_DRILL, NOT_THE_OWNER, SiteReceiver, retry};

@@ -100,7 +100,7 @@ impl Route {
             && connection.takes_deltas()
             && self.store.external().is_none();
 
-        // Patches leave the network idle, so a distant link that has room is no reason to stop sending them.
+        // Patches leave the network idle, so they continue on a distant link even while it has room.
         let is_slow = connection.is_distant() || self.limits.is_bandwidth_limited();
         let is_worthwhile = is_slow || connection.is_saving_worthwhile();
         if !is_possible || !is_worthwhile {
